@@ -1,4 +1,4 @@
-//! The command line. ARCHITECTURE.md says what the crates below `broker/` are for.
+//! The command-line interface. ARCHITECTURE.md describes the other crates in `broker/`.
 
 pub mod cli;
 

@@ -7,8 +7,9 @@ use rustix::process::{Resource, getrlimit};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Rust allocates before `main`. With the default options, that takes an arena of 128 MiB or more,
-/// which counts against the limit for ever and holds no large buffer.
+/// Selects small mimalloc arenas before `main` if memory is limited. Rust allocates before `main`,
+/// which by default reserves an arena of 128 MiB or more that counts against the limit for ever and
+/// holds no large buffer.
 #[cfg(target_os = "linux")]
 #[used]
 // SAFETY: the section takes pointers to C functions, and this one needs no Rust runtime.

@@ -1,8 +1,8 @@
-//! The four codecs of record batches, each with a limit on what it may unpack.
+//! The four compression codecs of record batches, each with a limit on the decompressed size.
 //!
-//! No claimed length is trusted: output grows as it is produced and stops at the limit, so a few
-//! bytes cannot claim more than a mebibyte. Snappy comes in two shapes: xerial frames (Java,
-//! librdkafka), which we write, and one raw block, which some clients send.
+//! Lengths in the input are not trusted: the output grows as it is produced and stops at the limit,
+//! so a false length cannot allocate more than 1 MiB. Snappy has two formats: xerial frames (Java,
+//! librdkafka), which we write, and a single raw block, which some clients send.
 //!
 //! ```text
 //! xerial: 82 'SNAPPY' 00 │ version i32 1 │ compatible i32 1 │ blocks…
@@ -54,14 +54,14 @@ impl Compression {
     }
 }
 
-/// Why bytes could not be packed or unpacked.
+/// A compression or decompression error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CompressionError {
     #[error("{} data unpacks to more than {limit} bytes", codec.name())]
     TooLarge { codec: Compression, limit: usize },
     #[error("{} data is malformed: {reason}", codec.name())]
     Malformed { codec: Compression, reason: String },
-    /// The data may be valid.
+    /// The decoder could not allocate memory. The data itself may be valid.
     #[error("{} data cannot be unpacked: out of memory", codec.name())]
     OutOfMemory { codec: Compression },
     #[error("{} failed to compress: {reason}", codec.name())]
@@ -72,19 +72,20 @@ const XERIAL_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const XERIAL_HEADER_BYTES: usize = 16;
 /// The block size of xerial's `SnappyOutputStream`.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
-/// A snappy copy element turns 3 bytes into 64 at most.
+/// Snappy's maximum expansion ratio: a 3-byte copy element yields at most 64 bytes.
 const SNAPPY_EXPANSION_MAX: usize = 22;
-/// zstd's own limit for decoders; the highest level that Kafka allows (22) needs it.
+/// zstd's default window limit for decoders. The highest level that Kafka allows (22) needs it.
 const ZSTD_WINDOW_BYTES_MAX: u64 = 1 << 27;
-/// A streaming decoder allocates the window that a frame asks for. Levels up to 19 need no more.
+/// The log2 of the largest zstd window for a streaming decoder, which allocates the window that a
+/// frame declares. This is enough for levels up to 19.
 const ZSTD_STREAM_WINDOW_LOG_MAX: u32 = 23;
-/// So many bytes are compressed and decompressed in one call, without a stream's window and copies.
+/// Up to this size, zstd data is processed in one call, which avoids a stream's window and copies.
 const ZSTD_SMALL_BYTES_MAX: usize = 1 << 20;
 /// `ZSTD_error_dstSize_tooSmall`, as functions return it.
 const ZSTD_BUFFER_TOO_SMALL: usize = 70usize.wrapping_neg();
 /// `ZSTD_error_memory_allocation`.
 const ZSTD_OUT_OF_MEMORY: usize = 64usize.wrapping_neg();
-/// Higher levels would take up to 700 MiB for an encoder. With these parameters they take 30.
+/// Above this level, `ZSTD_BOUNDS` limits an encoder's memory to 30 MiB instead of up to 700 MiB.
 const ZSTD_UNBOUNDED_LEVEL_MAX: i32 = 9;
 const ZSTD_BOUNDS: [CParameter; 3] = [
     CParameter::WindowLog(22),
@@ -94,11 +95,11 @@ const ZSTD_BOUNDS: [CParameter; 3] = [
 
 pub(crate) type Decoder<'a> = Box<dyn Read + Send + Sync + 'a>;
 
-/// A buffer that grows by doubling takes up to four times its content. Larger output is measured
-/// first, and then unpacked again into a buffer of its size.
+/// The size up to which the output buffer may grow by doubling, which takes up to four times its
+/// content. Larger output is measured first, then decompressed again into an exact-size buffer.
 const GROWN_BYTES_MAX: usize = 8 << 20;
 
-/// Unpacks `input` to at most `bytes_max` bytes.
+/// Decompresses `input`. Fails if the output would exceed `bytes_max` bytes.
 pub fn decompress(
     codec: Compression,
     input: &[u8],
@@ -123,8 +124,8 @@ pub fn decompress(
     }
 }
 
-/// A decoder that takes up to 13 MiB, if there is one for this input. `input` must offer all its
-/// bytes at once.
+/// Returns a streaming decoder, which uses up to 13 MiB, or `None` for input that is uncompressed,
+/// Snappy, or zstd with a large window. `input.fill_buf()` must return all of the input.
 pub(crate) fn stream<'a>(
     codec: Compression,
     mut input: impl BufRead + Send + Sync + 'a,
@@ -149,7 +150,8 @@ pub(crate) fn stream<'a>(
     }))
 }
 
-/// The largest window that a frame asks for (RFC 8878, 3.1.1.1). Decoders find malformed frames.
+/// The largest window size that a frame in `input` declares (RFC 8878, 3.1.1.1). Malformed frames
+/// are left for the decoder to report.
 fn zstd_window_bytes(mut input: &[u8]) -> u64 {
     const SINGLE_SEGMENT: u8 = 0x20;
     let mut largest = 0;
@@ -166,7 +168,8 @@ fn zstd_window_bytes(mut input: &[u8]) -> u64 {
     largest
 }
 
-/// `None` unless the input states a small size, is its own window, and decompresses to that size.
+/// Decompresses small zstd input in one call. Returns `None` unless the input declares a small
+/// content size that equals its window size, and decompresses to that size.
 fn decompress_small_zstd(input: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let claimed = zstd_safe::get_frame_content_size(input).ok()??;
     let room = usize::try_from(claimed).ok()?;
@@ -178,7 +181,8 @@ fn decompress_small_zstd(input: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// The output serves as the window. Its size is unknown, so it doubles until it suffices.
+/// Decompresses without a stream, so that the output buffer serves as the window. The output size
+/// is unknown, so the buffer is doubled until it fits.
 fn decompress_zstd_at_once(input: &[u8], bytes_max: usize) -> Result<Vec<u8>, CompressionError> {
     let (codec, limit) = (Compression::Zstd, bytes_max);
     let mut room = bytes_max.min(64 << 10);
@@ -195,7 +199,7 @@ fn decompress_zstd_at_once(input: &[u8], bytes_max: usize) -> Result<Vec<u8>, Co
 }
 
 pub(crate) fn of_decoder(codec: Compression, error: &io::Error) -> CompressionError {
-    // zstd's stream decoder keeps only the name of its error code.
+    // Compare the error text too, because zstd's stream decoder reports only the error's name.
     let lacks_memory = error.kind() == io::ErrorKind::OutOfMemory
         || error.to_string() == zstd_safe::get_error_name(ZSTD_OUT_OF_MEMORY);
     match lacks_memory {
@@ -214,7 +218,7 @@ pub(crate) fn failed(codec: Compression, error: &io::Error) -> CompressionError 
     CompressionError::Compress { codec, reason }
 }
 
-/// Packs `input` in the form that Kafka's own clients read, at the codec's own level.
+/// Compresses `input` at the codec's default level, in the format that Kafka's clients read.
 pub fn compress(codec: Compression, input: &[u8]) -> Result<Vec<u8>, CompressionError> {
     compress_at(codec, None, input)
 }
@@ -240,7 +244,7 @@ pub fn compress_at(
 pub(crate) enum Encoder<W: Write> {
     None(W),
     Gzip(flate2::write::GzEncoder<W>),
-    /// With the input of the next block.
+    /// The output, the encoder, and the buffered input of the next block.
     Snappy(W, Box<snap::raw::Encoder>, Vec<u8>),
     Lz4(Box<lz4_flex::frame::FrameEncoder<W>>),
     Zstd(zstd::Encoder<'static, W>),
@@ -318,7 +322,7 @@ impl<W: Write> Write for Encoder<W> {
         }
     }
 
-    /// Only [`Encoder::finish`] ends a block.
+    /// Does nothing: only [`Encoder::finish`] writes out an incomplete block.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }

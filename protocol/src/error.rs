@@ -1,14 +1,14 @@
-//! Kafka's error codes: the enum of the message crate, complete up to Kafka 4.4.
+//! Kafka's error codes, re-exported from `kafka_protocol` and complete up to Kafka 4.4.
 //!
-//! The enum has no variant for 0: an answer without an error is `None`, see [`code_of`].
+//! The enum has no variant for code 0. Success is represented as `None`; see [`code_of`].
 
 pub use kafka_protocol::ResponseError as ErrorCode;
-/// Finds the error for the number in a response: `code.err()`.
+/// Provides `code.err()`, which converts the numeric code in a response to an error.
 pub use kafka_protocol::error::ParseResponseErrorCode;
 
 pub const NO_ERROR: i16 = 0;
 
-/// The number for a response field: 0 for no error.
+/// The numeric code for a response's error field: 0 for no error.
 pub fn code_of(error: Option<ErrorCode>) -> i16 {
     error.map_or(NO_ERROR, |error| error.code())
 }

@@ -6,8 +6,8 @@
 //! piece 1…: its records, as the log gave them
 //! next piece: the fields from there to the next records, and so on
 //! ```
-//! Versions are flexible from 12 on and name topics by their ids from 13 on (KIP-516). The current
-//! leader is told from 12 on (KIP-595), its endpoint from 16 on (KIP-951).
+//! From version 12, responses are flexible and include the current leader (KIP-595). From 13, they
+//! identify topics by id (KIP-516). From 16, they include the leader's endpoint (KIP-951).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::StrBytes;
@@ -17,18 +17,18 @@ use crate::varint;
 
 const FLEXIBLE_FROM: i16 = 12;
 
-/// The answer to one Fetch request.
+/// The response to a Fetch request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FetchResponse {
     pub throttle_time_ms: i32,
     pub error_code: i16,
     pub session_id: i32,
     pub topics: Vec<FetchTopic>,
-    /// Sent from version 16 on, and only when there are any.
+    /// The leaders' addresses. Encoded from version 16, and only if not empty.
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
-/// `name` is written up to version 12, `topic_id` from 13 on.
+/// A topic in the response, identified by `name` up to version 12 and by `topic_id` from 13.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FetchTopic {
     pub name: StrBytes,
@@ -45,7 +45,7 @@ pub struct FetchPartition {
     pub log_start_offset: i64,
     /// `None` for a read_uncommitted reader.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
-    /// -1 for none.
+    /// The broker id of the replica that the consumer should fetch from, or -1 for none.
     pub preferred_read_replica: i32,
     pub diverging_epoch: Option<DivergingEpoch>,
     pub current_leader: Option<CurrentLeader>,
@@ -54,7 +54,7 @@ pub struct FetchPartition {
 }
 
 impl Default for FetchPartition {
-    /// The values for an answer with an error: all offsets and the preferred replica are -1.
+    /// The values for an error response: all offsets and the preferred replica are -1.
     fn default() -> FetchPartition {
         FetchPartition {
             partition_index: 0,
@@ -103,7 +103,7 @@ pub struct NodeEndpoint {
 pub struct TooLong(pub usize);
 
 impl FetchResponse {
-    /// The whole frame, size field included, in the pieces to write one after another.
+    /// Encodes the whole frame, including its size field, as buffers to write in order.
     pub fn encode(&self, correlation_id: i32, version: i16) -> Result<Vec<Bytes>, TooLong> {
         let mut writer = Writer::response(correlation_id, version >= FLEXIBLE_FROM);
         writer.out.put_i32(self.throttle_time_ms);
@@ -133,11 +133,11 @@ impl FetchResponse {
     }
 }
 
-/// Writes the fields of a response, and notes where records belong between them.
+/// Encodes the fields of a response, and tracks where record slices go between them.
 pub(crate) struct Writer<'a> {
     flexible: bool,
     pub(crate) out: BytesMut,
-    /// Positions in `out` at which records belong.
+    /// The record slices, each with the position in `out` at which it is inserted.
     cuts: Vec<(usize, &'a [Bytes])>,
     records_bytes: usize,
 }
@@ -152,7 +152,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Begins a frame, with room for its size.
+    /// Starts a response frame: writes a placeholder for the size, then the response header.
     pub(crate) fn response(correlation_id: i32, flexible: bool) -> Self {
         let mut writer = Self::new(flexible);
         writer.out.put_i32(0);
@@ -254,7 +254,7 @@ impl<'a> Writer<'a> {
         Ok(pieces)
     }
 
-    /// The length of an array or of bytes.
+    /// Writes the length prefix of an array or a bytes field.
     pub(crate) fn length(&mut self, length: usize) -> Result<(), TooLong> {
         let value = i32::try_from(length).map_err(|_| TooLong(length))?;
         if self.flexible {

@@ -1,4 +1,4 @@
-//! Frames and their headers, both directions.
+//! Encodes and decodes request and response frames and their headers.
 //!
 //! ```text
 //! request:  size i32 │ api key i16 │ version i16 │ correlation id i32
@@ -16,7 +16,7 @@ use crate::versions::{self, Api};
 /// The size field in front of every frame.
 pub const FRAME_SIZE_BYTES: usize = 4;
 
-/// The first bytes of HTTP, read as a frame size, mean that two ports were mixed up.
+/// Returns a hint about a wrong port if the size field is really the start of an HTTP message.
 fn http_hint(size: i32) -> &'static str {
     match &size.to_be_bytes() {
         b"HTTP" | b"POST" | b"GET " => "; the other side speaks HTTP, so check the port",
@@ -69,10 +69,11 @@ pub fn peek_api(frame: &[u8]) -> Result<(i16, i16), FrameError> {
     Ok((i16::from_be_bytes([a, b]), i16::from_be_bytes([c, d])))
 }
 
-/// Takes the header off a request frame (without its size field) and leaves the body. Never panics.
+/// Removes the header from a request frame (without its size field), leaving the body. Never
+/// panics.
 ///
-/// The version is not checked: an ApiVersions request of an unknown version must be answered, with
-/// the versions that are known.
+/// The version is not checked, because an ApiVersions request with an unknown version must get a
+/// response that lists the supported versions.
 pub fn take_request_header(frame: &mut Bytes) -> Result<(RequestHeader, &'static Api), FrameError> {
     let (api_key, api_version) = peek_api(frame)?;
     let api = versions::lookup(api_key).ok_or(FrameError::UnknownApi(api_key))?;
@@ -101,7 +102,7 @@ pub fn take_request_header(frame: &mut Bytes) -> Result<(RequestHeader, &'static
     ))
 }
 
-/// A whole response frame, size field included.
+/// Encodes a whole response frame, including its size field.
 pub fn encode_response<R: Encodable + HeaderVersion>(
     correlation_id: i32,
     version: i16,
@@ -125,7 +126,7 @@ pub fn encode_response<R: Encodable + HeaderVersion>(
     finish(out)
 }
 
-/// A whole request frame, size field included.
+/// Encodes a whole request frame, including its size field.
 pub fn encode_request<R: Request>(
     correlation_id: i32,
     client_id: &str,
@@ -152,14 +153,15 @@ pub fn encode_request<R: Request>(
     finish(out)
 }
 
-/// Checks the frame (without its size field) of the response to an `R` with the guard, then decodes
-/// it into correlation id and body. Allocates at most [`guard::RESPONSE_MEMORY_BYTES_MAX`].
+/// Validates the lengths in a response frame (without its size field) for the request type `R`,
+/// then decodes the correlation id and body. Allocates at most
+/// [`guard::RESPONSE_MEMORY_BYTES_MAX`].
 pub fn decode_checked_response<R: Request>(
     mut frame: Bytes,
     version: i16,
 ) -> Result<(i32, R::Response), FrameError> {
     let api = versions::lookup(R::KEY).ok_or(FrameError::UnknownApi(R::KEY))?;
-    // The message crate decodes some further versions, which the layouts do not describe.
+    // Reject versions that `kafka_protocol` can decode but the guard has no layout for.
     if !api.serves(version) {
         let reason = format!("no response layout for version {version}");
         return Err(FrameError::Codec(api.name, reason));
@@ -169,7 +171,7 @@ pub fn decode_checked_response<R: Request>(
     if decoded_bytes > memory::UNRESERVED_BYTES_MAX {
         let reserved = memory::BUDGET.try_reserve(decoded_bytes);
         let reserved = reserved.map_err(|error| FrameError::Codec(api.name, error.to_string()))?;
-        // The texts of the response are slices of the frame.
+        // The response's strings are slices of the frame, so they keep the reservation alive.
         frame = memory::attach(frame, reserved);
     }
     Ok((correlation_id, decode_response_body(frame, version)?))
@@ -185,7 +187,7 @@ pub fn decode_response<R: Decodable + HeaderVersion>(
     Ok((correlation_id, decode_response_body(frame, version)?))
 }
 
-/// Returns the correlation id and leaves the body.
+/// Removes the response header from `frame`, and returns its correlation id.
 fn take_response_header<R: HeaderVersion>(
     frame: &mut Bytes,
     version: i16,
@@ -203,7 +205,7 @@ fn decode_response_body<R: Decodable>(mut body: Bytes, version: i16) -> Result<R
         .map_err(|error| FrameError::Codec("decoding a response", format!("{error:#}")))
 }
 
-/// Checks a request's body with the guard, then decodes it. `frame` is the rest after
+/// Validates the lengths in a request body, then decodes it. `frame` is what remains after
 /// [`take_request_header`].
 pub fn decode_request<R: Decodable>(
     api: &Api,

@@ -1,7 +1,7 @@
-//! Kafka's wire protocol: frames, versions, guards and record batches, and the budget of the
-//! memory that reading them takes. No I/O.
+//! Kafka's wire protocol: frames, API versions, length validation and record batches, and the
+//! memory budget for reading them. No I/O.
 
-// Tests share files with the fuzz targets, which know the crate by its name.
+// Tests include the fuzz targets' files, which refer to this crate by its name.
 #[cfg(test)]
 extern crate self as streamgauge_protocol;
 
@@ -25,7 +25,7 @@ pub mod varint;
 
 pub use error::ErrorCode;
 
-/// Kafka's messages and the traits that code them. Every other crate takes them from here, so that
-/// the workspace speaks one version of the message crate.
+/// Kafka's messages and their codec traits. Other crates import them from here, so that the
+/// workspace uses a single version of `kafka_protocol`.
 pub use kafka_protocol::messages;
 pub use kafka_protocol::protocol as codec;

@@ -24,22 +24,22 @@ use bytes::Bytes;
 pub const SETTING: &str = "streamgauge.working.memory.max.bytes";
 /// A buffer up to this size needs no reservation, if each thread or connection has only one.
 pub const UNRESERVED_BYTES_MAX: usize = 1 << 20;
-/// A smaller budget could not hold a query that decompresses a batch.
+/// The minimum budget. A smaller one could not hold a query that decompresses a batch.
 const LIMIT_BYTES_MIN: usize = 64 << 20;
-/// See [`check_allocatable`].
+/// [`check_allocatable`] skips its trial allocation for buffers up to this size.
 const UNCHECKED_BYTES_MAX: usize = 24 << 20;
-/// The real memory that stays free for work without a reservation.
+/// The process memory that must stay free for work that takes no reservation.
 const HEADROOM_BYTES_MIN: usize = 64 << 20;
-/// The same while a large reservation grows, and no others are in its way.
+/// The smaller headroom required when a large reservation grows and others hold little memory.
 const LAST_HEADROOM_BYTES: usize = 16 << 20;
-/// See [`Wait::Bounded`].
+/// The timeout of [`Wait::Bounded`], which also fails if `WAITING_MAX` requests are waiting.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(30);
 const WAITING_MAX: usize = 32;
 
 /// The budget of this process.
 pub static BUDGET: Budget = Budget::new();
 
-/// A limit on bytes, with those who wait for some.
+/// A memory limit in bytes, with a queue of the reservations that are waiting for memory.
 #[derive(Debug)]
 pub struct Budget(Mutex<Ledger>);
 
@@ -48,17 +48,17 @@ struct Ledger {
     limit: usize,
     used: usize,
     used_by_large: usize,
-    /// Not included in `used`.
+    /// The bytes charged to caches. Not included in `used`.
     cached: usize,
-    /// A reservation would have fitted without the caches.
+    /// Set when caches should evict, such as when a reservation fails only because of them.
     wants_eviction: bool,
     headroom: fn() -> usize,
     next_ticket: u64,
-    /// By ticket, so the oldest first: the bytes that each waits for.
+    /// The requested bytes and the waker of each waiter, keyed by ticket (oldest first).
     waiting: BTreeMap<u64, (usize, Waker)>,
 }
 
-/// The state of a budget.
+/// A snapshot of a budget's usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
     pub limit_bytes: usize,
@@ -69,11 +69,11 @@ pub struct Usage {
 /// Whether a thread blocks while the budget is used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// For async tasks, and for whoever holds a reservation.
+    /// Fail at once. For async tasks, and for callers that already hold a reservation.
     Never,
-    /// For a request on a blocking thread: up to 30 s, unless too many wait already.
+    /// Block for up to 30 s, unless too many are waiting. For a request on a blocking thread.
     Bounded,
-    /// For a background thread.
+    /// Block without a timeout. For background threads.
     Forever,
 }
 
@@ -101,7 +101,7 @@ impl Shortage {
     }
 }
 
-/// A part of a budget. Dropping it frees that part.
+/// Memory reserved from a budget. Dropping it releases the memory.
 #[derive(Debug)]
 pub struct Reservation {
     budget: &'static Budget,
@@ -109,7 +109,7 @@ pub struct Reservation {
     is_large: bool,
 }
 
-/// The part of a budget that a cache entry takes. Dropping it frees that part.
+/// Memory charged to a budget for one cache entry. Dropping it releases the memory.
 #[derive(Debug)]
 pub struct CacheCharge {
     budget: &'static Budget,
@@ -130,30 +130,30 @@ impl Budget {
         }))
     }
 
-    /// A broker calls this when it starts.
+    /// Sets the limit, to at least `LIMIT_BYTES_MIN`. A broker calls this at startup.
     pub fn set_limit(&self, bytes: usize) {
         self.lock().limit = bytes.max(LIMIT_BYTES_MIN);
     }
 
-    /// `headroom` measures how much more memory the process can take. Reservations call it only
-    /// while a good part of the budget is in use.
+    /// Sets the function that measures how much more memory the process can allocate. Reservations
+    /// call it only while over an eighth of the budget is in use.
     pub fn set_headroom(&self, headroom: fn() -> usize) {
         self.lock().headroom = headroom;
     }
 
-    /// `usize::MAX` if there is none.
+    /// The limit in bytes, or `usize::MAX` if none is set.
     pub fn limit(&self) -> usize {
         self.lock().limit
     }
 
-    /// The limit, or less if the process cannot take that much before reservations must wait.
+    /// The smaller of the limit and the process's free memory above `HEADROOM_BYTES_MIN`.
     pub fn effective_limit(&self) -> usize {
         let headroom = self.lock().headroom;
         let spare_bytes = headroom().saturating_sub(HEADROOM_BYTES_MIN);
         self.limit().min(spare_bytes)
     }
 
-    /// The size of the largest reservation.
+    /// The maximum size of a single reservation.
     pub fn reservation_bytes_max(&self) -> usize {
         self.lock().large_bytes_max()
     }
@@ -176,7 +176,7 @@ impl Budget {
         }
     }
 
-    /// An empty charge. Its owner must poll [`Budget::take_eviction_request`].
+    /// An empty charge for a cache entry. The cache must poll [`Budget::take_eviction_request`].
     pub fn cache_charge(&'static self) -> CacheCharge {
         CacheCharge {
             budget: self,
@@ -188,12 +188,12 @@ impl Budget {
         self.lock().cached
     }
 
-    /// Whether caches have kept memory from other work since the last call, or still do.
+    /// Returns and clears the flag that requests caches to evict, because other work needs memory.
     pub fn take_eviction_request(&self) -> bool {
         let mut ledger = self.lock();
         let is_wanted = std::mem::take(&mut ledger.wants_eviction);
         if is_wanted {
-            // Those who still lack memory ask again.
+            // Wake the waiters to retry. Any that still lack memory can set the flag again.
             ledger.wake();
         }
         is_wanted
@@ -205,7 +205,7 @@ impl Budget {
         Ok(reservation)
     }
 
-    /// Like [`Budget::try_reserve`], for a few large buffers; see [`check_allocatable`].
+    /// Like [`Budget::try_reserve`], but also runs [`check_allocatable`]. For a few large buffers.
     pub fn try_reserve_at_once(&'static self, bytes: usize) -> Result<Reservation, Shortage> {
         let reservation = self.try_reserve(bytes)?;
         check_allocatable(bytes).map(|()| reservation)
@@ -272,7 +272,8 @@ impl Ledger {
         self.limit - self.limit / 8
     }
 
-    /// Sets the size of a reservation. It does not overtake large ones with earlier tickets.
+    /// Sets the size of a reservation. Growth to a large size fails while a large reservation with
+    /// an earlier ticket is waiting.
     fn resize(&mut self, own: &mut Reservation, bytes: usize, ticket: u64) -> Result<(), Shortage> {
         let (limit, small_max) = (self.limit, self.limit / 8);
         let (is_large, others) = (bytes > small_max, self.used - own.bytes);
@@ -304,7 +305,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// False unless `others` hold enough for their release to help, so nobody waits for ever.
+    /// Whether the process lacks real memory for `bytes` more. Always false unless `others` hold
+    /// enough for their release to help, so that no caller waits for ever.
     fn lacks_headroom(&mut self, bytes: usize, others: usize) -> bool {
         let needed = bytes.saturating_add(HEADROOM_BYTES_MIN);
         let is_lacking = others > self.limit / 8 && (self.headroom)() < needed;
@@ -324,7 +326,7 @@ impl Reservation {
         self.bytes
     }
 
-    /// Grows or shrinks without waiting. After an error, the size is as before.
+    /// Grows or shrinks the reservation without waiting. On error, its size is unchanged.
     pub fn try_resize(&mut self, bytes: usize) -> Result<(), Shortage> {
         if bytes == self.bytes {
             return Ok(());
@@ -351,7 +353,7 @@ impl Drop for Reservation {
 }
 
 impl CacheCharge {
-    /// Notes the size that the entry has now. After an error, it must not grow further.
+    /// Sets the cache entry's size, even on error. After an error, the entry must not grow further.
     pub fn set(&mut self, bytes: usize) -> Result<(), Shortage> {
         let mut ledger = self.budget.lock();
         let before = std::mem::replace(&mut self.bytes, bytes);
@@ -376,8 +378,8 @@ impl Drop for CacheCharge {
     }
 }
 
-/// Call this before allocating a large buffer. `ulimit` also counts what the allocator keeps for
-/// small objects, so the buffer can be lacking although it was reserved, which would abort.
+/// Checks that a large buffer can be allocated, since a failed allocation would abort. Even a
+/// reserved buffer can fail, as `ulimit` also counts what the allocator keeps for small objects.
 pub fn check_allocatable(bytes: usize) -> Result<(), Shortage> {
     if bytes <= UNCHECKED_BYTES_MAX {
         return Ok(());
@@ -388,7 +390,7 @@ pub fn check_allocatable(bytes: usize) -> Result<(), Shortage> {
     allocated.map_err(|_| Shortage::Exhausted { bytes })
 }
 
-/// Returns the same bytes, which keep the reservation until their last slice is dropped.
+/// Ties `reservation` to `bytes`, so that it is released when their last slice is dropped.
 pub fn attach(bytes: Bytes, reservation: impl Into<Arc<Reservation>>) -> Bytes {
     struct Owner {
         bytes: Bytes,

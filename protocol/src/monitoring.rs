@@ -1,14 +1,14 @@
-//! Monitoring, version 0: an API of our own. It carries a request of the broker's HTTP API, so that
-//! a command that is connected as a Kafka client can ask whatever the broker's page can ask.
+//! Monitoring, version 0: Streamgauge's own Kafka API. It tunnels a request to the broker's HTTP
+//! API, so that a command connected as a Kafka client can make the same requests as the web UI.
 //!
 //! ```text
 //! request:   method string │ target string │ body nullable bytes │ tags
 //! response:  status i16 │ body nullable bytes │ tags
 //! ```
 //!
-//! Method, target and status are those of HTTP, as in `GET /api/jobs` and 200. Bodies are JSON. New
-//! questions are new targets: a second version of the messages would be hard to introduce, because
-//! ApiVersions answers do not list the API.
+//! Method, target and status are as in HTTP, such as `GET /api/jobs` and 200. Bodies are JSON. Add
+//! new operations as new targets: a second message version would be hard to introduce, because
+//! ApiVersions responses do not list this API.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -21,13 +21,13 @@ use crate::varint;
 use crate::versions::MONITORING;
 
 const ONLY_VERSION: VersionRange = VersionRange { min: 0, max: 0 };
-/// The most that a message takes beside its text. Sizes only reserve memory, so a bound will do.
+/// An upper bound on a message's size without its strings and body. It only sizes buffers.
 const REST_BYTES_MAX: usize = 18;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct MonitoringRequest {
     pub method: StrBytes,
-    /// Path and query.
+    /// The URL path and query string.
     pub target: StrBytes,
     pub body: Option<Bytes>,
 }
@@ -121,7 +121,7 @@ fn unsigned_varint<B: ByteBuf>(buf: &mut B) -> Result<usize> {
     Ok(value.context("a varint has more than 32 bits")? as usize)
 }
 
-/// No tagged field is defined in these messages.
+/// Skips all tagged fields, since these messages define none.
 fn skip_tags<B: ByteBuf>(buf: &mut B) -> Result<()> {
     for _ in 0..unsigned_varint(buf)? {
         let _tag = unsigned_varint(buf)?;
@@ -131,7 +131,7 @@ fn skip_tags<B: ByteBuf>(buf: &mut B) -> Result<()> {
     Ok(())
 }
 
-/// Reads a compact string; null is empty.
+/// Reads a compact string. Null is read as the empty string.
 fn string<B: ByteBuf>(buf: &mut B) -> Result<StrBytes> {
     Ok(StrBytes::from_utf8(
         nullable_bytes(buf)?.unwrap_or_default(),

@@ -2,8 +2,8 @@
 //! modulo the number of partitions (`org.apache.kafka.common.utils.Utils.murmur2`,
 //! `BuiltInPartitioner.partitionForKey`).
 //!
-//! The result is the same on every machine and in every version. So the results of a group are
-//! where a producer would have put their key.
+//! The result is the same on every machine and in every version. So a job writes each group's
+//! results to the partition that a Kafka producer would choose for their key.
 
 /// The partition of `key` out of `partitions`, which must be positive.
 pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {

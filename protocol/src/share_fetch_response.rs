@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::fetch_response::{CurrentLeader, NodeEndpoint, TooLong, Writer};
 
-/// The answer to one ShareFetch request.
+/// The response to a ShareFetch request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareFetchResponse {
     pub throttle_time_ms: i32,
@@ -25,7 +25,7 @@ pub struct ShareFetchResponse {
     pub error_message: Option<StrBytes>,
     pub acquisition_lock_timeout_ms: i32,
     pub topics: Vec<ShareFetchTopic>,
-    /// The addresses of the leaders that the partitions name.
+    /// The addresses of the brokers in the partitions' `current_leader` fields.
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
@@ -42,15 +42,15 @@ pub struct ShareFetchPartition {
     pub error_message: Option<StrBytes>,
     pub acknowledge_error_code: i16,
     pub acknowledge_error_message: Option<StrBytes>,
-    /// `None` is sent as -1 and -1.
+    /// `None` is encoded as leader id -1 and leader epoch -1.
     pub current_leader: Option<CurrentLeader>,
     /// Whole batches one after another; empty for no records.
     pub records: Vec<Bytes>,
-    /// The offsets among `records` that the member now holds, in ascending order.
+    /// The offset ranges in `records` that the member has acquired, in ascending order.
     pub acquired_records: Vec<AcquiredRecords>,
 }
 
-/// Both offsets are included.
+/// An inclusive range of offsets that a share group member has acquired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AcquiredRecords {
     pub first_offset: i64,
@@ -59,8 +59,8 @@ pub struct AcquiredRecords {
 }
 
 impl ShareFetchResponse {
-    /// The whole frame, size field included, in the pieces to write one after another. It is the
-    /// same in both versions.
+    /// Encodes the whole frame, including its size field, as buffers to write in order. Versions 1
+    /// and 2 have the same encoding.
     pub fn encode(&self, correlation_id: i32) -> Result<Vec<Bytes>, TooLong> {
         let mut writer = Writer::response(correlation_id, true);
         writer.out.put_i32(self.throttle_time_ms);

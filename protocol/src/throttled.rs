@@ -1,10 +1,10 @@
-//! Tells a client in any response for how long it must pause because of a quota (KIP-124, KIP-219).
+//! Sets a response's throttle time: how long a quota makes the client pause (KIP-124, KIP-219).
 
 use crate::messages;
 use crate::monitoring::MonitoringResponse;
 
 pub trait Throttled {
-    /// Does nothing if the response has no field for it. Versions without the field leave it out.
+    /// Sets the throttle time, if the response type has that field. Versions without it omit it.
     fn set_throttle_time_ms(&mut self, _time_ms: i32) {}
 }
 

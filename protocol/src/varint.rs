@@ -1,19 +1,19 @@
-//! Varints as Kafka, Protobuf and Avro have them: seven bits in each byte, the lowest first. A
-//! signed number is zigzag-coded.
+//! Varints as in Kafka, Protobuf and Avro: seven bits per byte, least significant first. Signed
+//! numbers are zigzag-encoded.
 
 use bytes::BufMut;
 
 /// The length of the longest varint.
 pub const BYTES_MAX: usize = 10;
-/// The same for 32 bits.
+/// The length of the longest 32-bit varint.
 const BYTES_MAX_32: usize = 5;
 
-/// In eight bytes, the bits that say that a number goes on.
+/// A mask of the continuation bits of eight varint bytes.
 const MORE: u64 = 0x8080_8080_8080_8080;
-/// The lower seven bits of every second byte.
+/// A mask of the low seven bits of every second byte.
 const LOW_SEVENS: u64 = 0x007f_007f_007f_007f;
 
-/// Takes a number off the front of the bytes. `None` if it is cut off or has more than 64 bits.
+/// Consumes a varint from the start of `bytes`. `None` if it is truncated or exceeds 64 bits.
 #[inline(always)]
 pub fn take(bytes: &mut &[u8]) -> Option<u64> {
     let (value, length) = match **bytes {
@@ -50,13 +50,13 @@ pub fn read<E>(mut next: impl FnMut() -> Result<u8, E>) -> Result<Option<u64>, E
     Ok(take(&mut &bytes[..]))
 }
 
-/// A number and its length, which is `usize::MAX` if there is no number. Two words come back in
-/// registers, and the caller's slice can stay in them too.
+/// Returns the first varint's value and length. The length is `usize::MAX` if it is invalid. Such a
+/// pair is returned in registers, and lets the caller keep its slice in registers too.
 fn decode(bytes: &[u8]) -> (u64, usize) {
     if let Some(word) = bytes.first_chunk().copied().map(u64::from_le_bytes)
         && let ends @ 1.. = !word & MORE
     {
-        // The reverse of `push_long`, without the bytes behind the number.
+        // Mask off the bytes after the varint, then reverse the steps of `push_long`.
         let bytes = word & (ends ^ (ends - 1)) & !MORE;
         let quarters = bytes & LOW_SEVENS | (bytes >> 1) & LOW_SEVENS << 7;
         let halves = quarters & 0x3fff_0000_3fff | (quarters >> 2) & 0x3fff_0000_3fff << 14;
@@ -66,7 +66,7 @@ fn decode(bytes: &[u8]) -> (u64, usize) {
     let mut value = 0;
     for (at, &byte) in bytes.iter().enumerate().take(BYTES_MAX) {
         value |= u64::from(byte & 0x7f) << (7 * at);
-        // The tenth byte has room for one bit.
+        // Reject overflow: the tenth byte may hold only one bit of a 64-bit value.
         if byte < 0x80 && (at + 1 < BYTES_MAX || byte <= 1) {
             return (value, at + 1);
         }
@@ -94,7 +94,7 @@ pub fn push(out: &mut Vec<u8>, value: u64) {
     if value < 0x80 {
         out.push(value as u8);
     } else if value < 1 << 21 {
-        // Two or three bytes, without a branch that the processor would have to guess.
+        // Write two or three bytes without a branch, which the processor could mispredict.
         let (value, has_third) = (value as u32, value >= 1 << 14);
         let bytes = value & 0x7f | (value << 1) & 0x7f00 | (value << 2) & 0x7f_0000;
         let end = out.len() + 2 + usize::from(has_third);
@@ -109,7 +109,7 @@ fn push_long(out: &mut Vec<u8>, value: u64) {
     if value >= 1 << 56 {
         return put(out, value);
     }
-    // All bytes at once: the bits are moved apart in halves, until there are seven in each.
+    // Encode all bytes at once: split the bits into groups of 28, then 14, then 7 per byte.
     let halves = value & 0x0fff_ffff | (value & 0x0fff_ffff << 28) << 4;
     let quarters = halves & 0x3fff_0000_3fff | (halves & 0x3fff_0000_3fff << 14) << 2;
     let bytes = quarters & LOW_SEVENS | (quarters & LOW_SEVENS << 7) << 1;
@@ -119,7 +119,7 @@ fn push_long(out: &mut Vec<u8>, value: u64) {
     out.truncate(end);
 }
 
-/// The number of bytes in the shortest form.
+/// The number of bytes in the shortest varint encoding of `value`.
 #[inline]
 pub fn length(value: u64) -> usize {
     (u64::BITS - (value | 1).leading_zeros()).div_ceil(7) as usize

@@ -1,24 +1,24 @@
 //! The table of all APIs and versions that the broker serves. ApiVersions, dispatch, guard and
 //! documentation derive from it.
 //!
-//! The table lists only what is served, so it is not taken from the message crate's own ranges.
-//! Minimums are those of Kafka 4.x (KIP-896). Produce is advertised from 0 because librdkafka
-//! before 2.11.1 switches features off otherwise (KAFKA-18659).
+//! The table lists only supported versions, so it is not derived from the ranges in
+//! `kafka_protocol`. Minimums are those of Kafka 4.x (KIP-896). Produce is advertised from 0
+//! because librdkafka before 2.11.1 otherwise disables features (KAFKA-18659).
 
 /// An API with its versions and encodings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Api {
     pub key: i16,
     pub name: &'static str,
-    /// Lowest version in ApiVersions answers.
+    /// The lowest version listed in ApiVersions responses.
     pub advertised_min: i16,
-    /// Lowest and highest versions that are really answered.
+    /// The lowest and highest versions that the broker actually accepts.
     pub min: i16,
     pub max: i16,
     /// First version with compact lengths and tagged fields (KIP-482); `i16::MAX` for none.
     pub flexible_from: i16,
-    /// Whether ApiVersions answers list the API. Those of our own are not listed, because clients
-    /// may trip over keys that Kafka does not have.
+    /// Whether ApiVersions responses list the API. Streamgauge's own APIs are not listed, because
+    /// clients may fail on keys that Kafka does not define.
     pub is_advertised: bool,
 }
 
@@ -38,10 +38,10 @@ impl Api {
 
 pub const PRODUCE: i16 = 0;
 pub const API_VERSIONS: i16 = 18;
-/// An API of our own, see [`crate::monitoring`]. The key is "SG", far above Kafka's.
+/// Streamgauge's own API; see [`crate::monitoring`]. The key is ASCII "SG", far above Kafka's.
 pub const MONITORING: i16 = 0x5347;
 
-/// Every API that is served, by key.
+/// Every API that the broker serves, in key order.
 pub const APIS: &[Api] = &[
     Api {
         advertised_min: 0,
@@ -59,7 +59,7 @@ pub const APIS: &[Api] = &[
     api(14, "SyncGroup", 0, 5, 4),
     api(15, "DescribeGroups", 0, 6, 5),
     api(16, "ListGroups", 0, 5, 3),
-    // Like Kafka, advertise these on listeners without SASL, and refuse them there.
+    // As in Kafka, listeners without SASL advertise the SASL APIs, but reject their requests.
     api(17, "SaslHandshake", 0, 1, i16::MAX),
     api(18, "ApiVersions", 0, 5, 3),
     api(19, "CreateTopics", 2, 7, 5),

@@ -8,13 +8,13 @@
 //! version i16 = 0 | producer id i64 | first offset i64 | last offset i64 | last stable offset i64
 //! ```
 //!
-//! The last offset is that of the abort marker. The last stable offset is where it stood once this
-//! transaction had ended.
+//! The last offset is that of the abort marker. The last stable offset is the partition's value
+//! just after this transaction ended.
 //!
-//! The file is written before a snapshot of the producers that knows its transactions as ended.
-//! Transactions that ended later are found again by the replay of the producers. Only transactions
-//! whose marker is committed get here, so none is taken back, unless a loss of power took the log's
-//! tail ([`AbortedIndex::truncate`]).
+//! The file is written before any producer snapshot in which its transactions have ended.
+//! Transactions that ended later are recovered when the producer state is replayed. Only
+//! transactions with a committed marker are added, so none is removed unless a power loss drops the
+//! log's tail ([`AbortedIndex::truncate`]).
 
 use std::io;
 use std::path::Path;
@@ -51,7 +51,7 @@ struct State {
     digest: Option<Digest>,
 }
 
-/// The number of the first transactions of a file, and the checksum of their bytes.
+/// A count of the transactions at the start of an index file, and the checksum of their bytes.
 pub type Digest = (usize, u32);
 
 impl AbortedIndex {
@@ -65,7 +65,7 @@ impl AbortedIndex {
         }
     }
 
-    /// The index of a segment that takes the place of others; not saved yet.
+    /// The index of a segment that replaces several others. It is not yet saved to a file.
     pub fn merged(entries: Vec<AbortedTransaction>) -> Self {
         Self {
             state: RwLock::new(State {
@@ -107,7 +107,7 @@ impl AbortedIndex {
         Ok(Arc::clone(state.entries.get_or_insert(read)))
     }
 
-    /// Adds a transaction that ends after all known ones. One that is already known is ignored.
+    /// Appends a transaction, unless its last offset is at or before that of the last entry.
     pub fn push(
         &self,
         aborted: AbortedTransaction,
@@ -141,7 +141,7 @@ impl AbortedIndex {
         };
         let bytes = encode(&entries);
         replace_file(disk, path, &bytes)?;
-        // Only the owner of the log adds and saves, so nothing was added in between.
+        // Only the log's owner calls `push` and `save`, so no entry was added during the write.
         let mut state = self.write();
         (state.unsaved, state.digest) = (false, Some((entries.len(), crc32fast::hash(&bytes))));
         Ok(true)
@@ -151,8 +151,8 @@ impl AbortedIndex {
         self.read().digest
     }
 
-    /// Returns false, and forgets all transactions, if the file is malformed or does not begin with
-    /// the `expected` ones.
+    /// Verifies the index file. If it is malformed or its first entries do not match `expected`,
+    /// clears the index and returns false.
     pub fn verify(
         &self,
         expected: Option<Digest>,
@@ -190,7 +190,7 @@ impl AbortedIndex {
         Ok(true)
     }
 
-    /// Frees the memory of transactions that are in the file.
+    /// Drops the in-memory copy of the transactions if they are saved in the file.
     pub fn unload(&self) {
         let mut state = self.write();
         if !state.unsaved
@@ -219,8 +219,8 @@ impl AbortedIndex {
     }
 }
 
-/// Adds to `found` the transactions that a reader of `from..to` must know. Returns whether later
-/// segments cannot hold any more of them (`TransactionIndex.collectAbortedTxns`).
+/// Adds to `found` the aborted transactions that overlap the offsets `from..to`. Returns true if
+/// later segments cannot hold any more of them (Kafka's `TransactionIndex.collectAbortedTxns`).
 pub fn collect(
     entries: &[AbortedTransaction],
     from: i64,
@@ -251,7 +251,7 @@ fn encode(entries: &[AbortedTransaction]) -> Vec<u8> {
     bytes
 }
 
-/// `None` if the bytes are not whole transactions in order.
+/// Parses an index file. Returns `None` if an entry is truncated, invalid or out of order.
 fn decode(bytes: &[u8]) -> Option<Vec<AbortedTransaction>> {
     let (entries, rest) = bytes.as_chunks::<ENTRY_BYTES>();
     if !rest.is_empty() {

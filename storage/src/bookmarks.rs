@@ -1,14 +1,15 @@
-//! The places in a segment at which the latest reads ended.
+//! A cache of the positions in a segment file at which recent reads ended.
 //!
-//! A consumer asks for the offset at which its last read ended. With a bookmark, that read needs no
-//! index, whose older entries are in a file. Bookmarks share a few slots, so any may be lost.
+//! A consumer usually fetches from the offset at which its last read ended. A bookmark saves that
+//! fetch a lookup in the offset index, whose older entries are on disk. Bookmarks share a few
+//! slots, so any of them may be overwritten.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const SLOT_BITS: u32 = 4;
 
-/// Each slot has a relative offset in its upper half and a position in its lower half. An empty
-/// slot is right, too: a scan for the segment's first offset begins at its first byte.
+/// Each slot packs a relative offset (upper 32 bits) and a file position (lower 32 bits). A zeroed
+/// slot is valid too: it maps the segment's first offset to position 0.
 #[derive(Default)]
 pub struct Bookmarks([AtomicU64; 1 << SLOT_BITS]);
 
@@ -31,7 +32,7 @@ impl Bookmarks {
         }
     }
 
-    /// Fibonacci hashing, since the offsets of batches are often multiples of one size.
+    /// Picks a slot by Fibonacci hashing, since batch offsets are often multiples of one size.
     fn slot(&self, relative_offset: u32) -> &AtomicU64 {
         &self.0[(relative_offset.wrapping_mul(0x9E37_79B9) >> (32 - SLOT_BITS)) as usize]
     }

@@ -1,4 +1,4 @@
-//! Small files that are replaced whole, such as `meta.properties`.
+//! Small files that are replaced atomically, such as `meta.properties`.
 //!
 //! ```text
 //! meta.properties:  cluster.id=…\ndirectory.id=…\nnode.id=…\nversion=1\n   (Java properties)
@@ -11,10 +11,10 @@ use thiserror::Error;
 
 use crate::disk::Disk;
 
-/// The name of the file that says which node and cluster own a data directory.
+/// The name of the file that records which node and cluster own a data directory.
 pub const META_PROPERTIES: &str = "meta.properties";
 
-/// Larger files are refused: none of these files gets that large.
+/// The size limit for `read_file`. No valid file is this large.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The node and cluster that own a data directory (KIP-866, KIP-631).
@@ -63,7 +63,7 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), Ch
     Ok(())
 }
 
-/// A whole small file, or `None` if there is none.
+/// Reads a whole small file. Returns `None` if it does not exist.
 pub fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, CheckpointError> {
     let failed = |source| CheckpointError::Io {
         action: "read",

@@ -1,8 +1,9 @@
 //! The leader epochs of a log: which term wrote which entries.
 //!
 //! The table is kept in memory, with one entry for each term. A sealed segment's `.ridx` holds the
-//! terms that wrote to it; those of the active segment are found again by scanning it. For Kafka's
-//! tools there is also `leader-epoch-checkpoint` in Kafka's format; no table is made from it.
+//! terms that wrote to it; the active segment's terms are recovered by scanning it.
+//! `leader-epoch-checkpoint` is written in Kafka's format for Kafka's tools, but never loaded into
+//! the table.
 
 use crate::ids::{RaftIndex, Term};
 
@@ -15,14 +16,14 @@ pub struct EpochEntry {
     pub start_offset: i64,
 }
 
-/// The terms of a log, in rising order.
+/// The terms of a log, in ascending order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EpochTable {
     entries: Vec<EpochEntry>,
 }
 
 impl EpochTable {
-    /// Notes an entry of the log. Only the first entry of a term changes the table.
+    /// Updates the table for a log entry. Only the first entry of a term changes the table.
     pub fn observe(&mut self, term: Term, index: RaftIndex, offset: i64) {
         let newer = self.entries.last().is_none_or(|last| {
             assert!(
@@ -41,7 +42,7 @@ impl EpochTable {
         }
     }
 
-    /// The term of an entry; `None` if the entry is before the first that the table knows.
+    /// The term of the entry at `index`, or `None` if it precedes the table's first term.
     pub fn term_of(&self, index: RaftIndex) -> Option<Term> {
         let after = self
             .entries
@@ -67,10 +68,9 @@ impl EpochTable {
         self.entries = self.since(index).to_vec();
     }
 
-    /// Where an epoch ends, as in Kafka's `LeaderEpochFileCache.endOffsetFor`. Returns the largest
-    /// known epoch at or below the one asked for, and the start offset of the next epoch, or the
-    /// log's end for the latest. `None` if the epoch is newer than all known epochs, or none is
-    /// known.
+    /// Finds where `epoch` ends, like Kafka's `LeaderEpochFileCache.endOffsetFor`. Returns the
+    /// largest known epoch at or below `epoch`, and the next epoch's start offset (`log_end_offset`
+    /// for the latest). `None` if `epoch` is newer than all known epochs, or the table is empty.
     pub fn end_offset_for(&self, epoch: i32, log_end_offset: i64) -> Option<(i32, i64)> {
         if epoch < 0 {
             return None;
@@ -87,7 +87,7 @@ impl EpochTable {
         let next = self.entries.get(after)?;
         match after.checked_sub(1).and_then(|at| self.entries.get(at)) {
             Some(floor) => Some((floor.term.leader_epoch(), next.start_offset)),
-            // The epoch is older than all that are kept, so nothing of it is left.
+            // The epoch predates the whole table, so it ends where the oldest known one starts.
             None => Some((epoch, next.start_offset)),
         }
     }
@@ -115,7 +115,7 @@ impl EpochTable {
         &self.entries[after.saturating_sub(1)..]
     }
 
-    /// Adds terms that were saved with a segment. Terms that are already known change nothing.
+    /// Adds terms that were saved with a segment, skipping those already in the table. Returns
     /// `None` if the saved terms contradict the table.
     pub fn extend(&mut self, saved: &[EpochEntry]) -> Option<()> {
         for entry in saved {

@@ -1,11 +1,11 @@
-//! Errors of the storage.
+//! Storage errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-/// A failure of the storage, with the action that failed and the file.
+/// A storage error. I/O errors include the failed action and the file.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     #[error("{action} {}: {source}", path.display())]
@@ -14,12 +14,13 @@ pub enum StorageError {
         path: PathBuf,
         source: io::Error,
     },
-    /// The disk or the quota is full. The write has no effect, unless the log has failed, too.
+    /// The disk is full or its quota is exceeded. The write had no effect, unless the log has also
+    /// entered the failed state.
     #[error("no space left to write {}", path.display())]
     DiskFull { path: PathBuf },
     #[error("{0}")]
     Corrupt(Corruption),
-    /// Compaction cannot work on the log, though nothing in it is damaged.
+    /// The log cannot be compacted, for a reason other than corruption.
     #[error("{} cannot be compacted: {reason}", path.display())]
     NotCompacted { path: PathBuf, reason: String },
     #[error("the log failed earlier and takes no more writes")]
@@ -30,7 +31,7 @@ pub enum StorageError {
     Thread(io::Error),
 }
 
-/// Damage to bytes that had been synced. This is not a torn tail, so nothing is cut off.
+/// Corruption of bytes that had been synced. Unlike a torn tail, it is not truncated away.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{} is corrupt at position {position}: {reason}", file.display())]
 pub struct Corruption {
@@ -40,8 +41,8 @@ pub struct Corruption {
 }
 
 impl Corruption {
-    /// Marks the failure of a read as damage if the bytes are lost: the device cannot read them, or
-    /// the file has become too short. Other failures may pass, and stay as they are.
+    /// Wraps a read error as corruption if the bytes are lost: the device cannot read them, or the
+    /// file is too short. Other errors may be transient, and are returned unchanged.
     pub(crate) fn mark(error: io::Error, file: &Path, position: u64) -> io::Error {
         if !is_loss(&error) {
             return error;
@@ -53,21 +54,21 @@ impl Corruption {
         })
     }
 
-    /// The damage with which [`Self::mark`] has marked an error.
+    /// Extracts the corruption from an error that [`Self::mark`] has wrapped.
     pub(crate) fn within(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
 }
 
-/// Whether a read has failed because its bytes are lost. File systems say EBADMSG for a checksum
-/// of their own that is wrong.
+/// Whether a read failed because the data is lost. File systems return EBADMSG when one of their
+/// own checksums does not match.
 pub(crate) fn is_loss(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::UnexpectedEof
         || matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG))
 }
 
 impl StorageError {
-    /// True if the disk or the memory had no room, which can change.
+    /// True if the disk was full or memory ran out, which may be temporary.
     pub fn lacks_room(&self) -> bool {
         match self {
             Self::Io { source, .. } => source.kind() == io::ErrorKind::OutOfMemory,
@@ -75,7 +76,8 @@ impl StorageError {
         }
     }
 
-    /// Names what was done to which file. A full disk and damage get their own variants.
+    /// Wraps an I/O error with its action and path. A full disk and corruption get their own
+    /// variants.
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         if let Some(damage) = Corruption::within(&source) {
             return Self::Corrupt(damage.clone());

@@ -1,4 +1,4 @@
-//! Reads the frames of a segment's file.
+//! Reads the frames (record batches and internal Raft entries) of a segment file.
 
 use std::io;
 
@@ -7,16 +7,16 @@ use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchH
 
 use crate::segment::{Segment, Source};
 
-/// Largest piece read at once, but for a frame that is larger.
+/// The maximum size of one read, unless a single frame is larger.
 const READ_BYTES: usize = 256 * 1024;
 
-/// The first read of a frame whose size is not known yet. Small frames need no second one.
+/// The size of the first read of a frame of unknown size. Small frames need no second read.
 const GUESSED_BYTES: usize = 4096;
 
-/// From this size on, a system call for each header is cheaper than mapping the frames.
+/// For frames of at least this size, a system call per header is cheaper than mapping them.
 const LARGE_BYTES: usize = 16 * 1024;
 
-/// The bytes of the frame at a position.
+/// Reads the whole frame that starts at `position`.
 pub fn frame_at(segment: &Segment, position: u64) -> io::Result<Bytes> {
     let frame = Frames::new(segment, position, GUESSED_BYTES).next()?;
     frame
@@ -34,12 +34,12 @@ fn frame_size(bytes: &[u8]) -> Option<usize> {
 pub struct Frames<'a> {
     segment: &'a Segment,
     position: u64,
-    /// Bytes of the file from `chunk_position`.
+    /// The buffered bytes of the file, starting at `chunk_position`.
     chunk: Bytes,
     chunk_position: u64,
     read_bytes: usize,
     source: Source,
-    /// True if [`Frames::next_header`] has just passed a large frame.
+    /// True if the last frame from [`Frames::next_header`] had at least `LARGE_BYTES`.
     follows_large: bool,
 }
 
@@ -66,7 +66,7 @@ impl Frame {
     }
 }
 
-/// Joins frames that follow each other in one piece of memory, so that a response has few pieces.
+/// Merges frames that are adjacent in memory into one slice, so that a response has few buffers.
 #[derive(Default)]
 pub struct Run {
     chunk: Bytes,
@@ -80,7 +80,7 @@ impl Run {
         let size = frame.size();
         if frame.chunk.as_ptr() == self.chunk.as_ptr() && frame.from == self.to {
             self.to += size;
-            // More of the mapping may have been loaded since.
+            // Use the newer chunk, which may cover more of the file's memory mapping.
             self.chunk = frame.chunk;
             return None;
         }
@@ -101,7 +101,7 @@ impl Run {
 }
 
 impl<'a> Frames<'a> {
-    /// `read_bytes` is how much to read at once.
+    /// Starts reading at `position`. `read_bytes` is the preferred size of each read.
     pub fn new(segment: &'a Segment, position: u64, read_bytes: usize) -> Self {
         Self {
             segment,
@@ -122,8 +122,8 @@ impl<'a> Frames<'a> {
         Self { source, ..self }
     }
 
-    /// The next frame, `None` at the end. The bytes were checked when they were written, so a frame
-    /// that cannot be parsed is damage.
+    /// Returns the next frame, or `None` at the end. Frames were validated when they were written,
+    /// so one that cannot be parsed is reported as corruption.
     pub fn next(&mut self) -> io::Result<Option<Frame>> {
         if self.position >= self.segment.end() {
             return Ok(None);
@@ -135,7 +135,7 @@ impl<'a> Frames<'a> {
             if self.source == Source::Memory {
                 return Err(error);
             }
-            // The bytes that cannot be read may lie behind this frame.
+            // Retry with only the header, since the unreadable bytes may be after this frame.
             self.read_bytes = BATCH_HEADER_BYTES;
             self.load(self.read_bytes)?;
         }
@@ -149,7 +149,7 @@ impl<'a> Frames<'a> {
         self.in_chunk().map(Some).ok_or_else(unreadable)
     }
 
-    /// Like [`Self::next`], but only a control batch is certain to have [`Frame::bytes`].
+    /// Like [`Self::next`], but may skip the body: call [`Frame::bytes`] only on control batches.
     pub fn next_header(&mut self) -> io::Result<Option<Frame>> {
         let frame = match self.follows_large.then(|| self.skip_large()).flatten() {
             Some(frame) => Some(frame),
@@ -159,7 +159,8 @@ impl<'a> Frames<'a> {
         Ok(frame)
     }
 
-    /// Reads only the header of the next frame, if that is large. [`Self::next`] reports errors.
+    /// Reads only the header of the next frame. Returns `None` for a small or control frame, and on
+    /// any error, which [`Self::next`] then reports.
     fn skip_large(&mut self) -> Option<Frame> {
         let (position, end) = (self.position, self.segment.end());
         let mut head = vec![0; BATCH_HEADER_BYTES];
@@ -179,7 +180,7 @@ impl<'a> Frames<'a> {
         })
     }
 
-    /// Reads at most about so many bytes at once from here on.
+    /// Limits the size of later reads to about `bytes`.
     pub fn limit_reads(&mut self, bytes: usize) {
         self.read_bytes = self.read_bytes.min(bytes.max(GUESSED_BYTES));
     }
@@ -190,7 +191,7 @@ impl<'a> Frames<'a> {
         Ok(())
     }
 
-    /// The chunk from the next frame on.
+    /// The buffered bytes from the start of the next frame.
     fn rest(&self) -> Option<&[u8]> {
         self.chunk
             .get(usize::try_from(self.position - self.chunk_position).ok()?..)

@@ -9,8 +9,8 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use thiserror::Error;
 
-/// The lock file has the same name as Kafka's. Kafka itself is not kept out: Java locks files with
-/// `fcntl`, which ignores `flock`.
+/// The same file name as Kafka's. The lock does not exclude Kafka itself, because Java locks files
+/// with `fcntl`, which ignores `flock`.
 pub const LOCK_FILE_NAME: &str = ".lock";
 
 /// A locked data directory. No other broker can take it while this value lives.

@@ -1,7 +1,7 @@
 //! A sorted list that grows at its end, and keeps its older items in a file.
 //!
-//! The file is the items' bytes, one after the other. Memory holds the newest items, and of each
-//! block in the file its first item and its checksum. So a lookup reads at most one block. The file
+//! The file is the concatenation of the encoded items. Memory holds the newest items, plus the
+//! first item and checksum of each block in the file. So a lookup reads at most one block. The file
 //! is not synced, and not kept open.
 
 use std::borrow::Cow;
@@ -20,7 +20,7 @@ pub trait Item: Copy {
     fn decode(bytes: &[u8]) -> Option<Self>;
 }
 
-/// The file of a list.
+/// The file that holds a paged list's older items.
 #[derive(Clone)]
 pub struct BackingFile {
     pub disk: Arc<dyn Disk>,
@@ -31,7 +31,7 @@ pub struct BackingFile {
 pub struct Paged<T> {
     /// The first item and the checksum of each block in the file.
     blocks: Vec<(T, u32)>,
-    /// The items after these blocks; empty only if the list is.
+    /// The newest items, which follow `blocks`. Empty only if the whole list is.
     tail: Vec<T>,
     backing_file: Option<BackingFile>,
 }
@@ -65,8 +65,8 @@ impl<T: Item> Paged<T> {
         self.tail.push(item);
     }
 
-    /// The neighbours of the place where `is_before` turns false: the items on both sides of it, if
-    /// the list has them, and some more.
+    /// Returns a slice around the partition point of `is_before`. It includes the items on both
+    /// sides of that point, if they exist.
     pub fn around(&self, is_before: impl Fn(&T) -> bool) -> io::Result<Cow<'_, [T]>> {
         let Some(number) = self.block_with(is_before) else {
             return Ok(Cow::Borrowed(&self.tail));
@@ -85,7 +85,7 @@ impl<T: Item> Paged<T> {
         }
     }
 
-    /// Whether a search for this place needs no file.
+    /// Whether the partition point of `is_before` can be found without reading the file.
     pub fn has_in_memory(&self, is_before: impl Fn(&T) -> bool) -> bool {
         self.block_with(is_before).is_none()
     }
@@ -118,7 +118,7 @@ impl<T: Item> Paged<T> {
         Ok(all)
     }
 
-    /// Takes all items into memory. Of a block that cannot be read, only the first item remains.
+    /// Loads all items into memory. For an unreadable block, only its first item is kept.
     pub fn gather_hints(&mut self) -> &mut Vec<T> {
         let blocks = self.blocks.iter().enumerate();
         let older = blocks.flat_map(|(at, (first, _))| self.read(at).unwrap_or(vec![*first]));
@@ -178,8 +178,8 @@ impl<T: Item> Paged<T> {
         self.backing_file = Some(backing_file);
     }
 
-    /// The whole blocks that memory can do without. Half a block stays, since most lookups are for
-    /// the newest items.
+    /// The whole blocks of `tail` that can be paged out. At least half a block stays in memory,
+    /// since most lookups are for the newest items.
     fn spare(&self) -> &[T] {
         let older = self.tail.len().saturating_sub(T::BLOCK_ITEMS.div_ceil(2));
         &self.tail[..older - older % T::BLOCK_ITEMS]

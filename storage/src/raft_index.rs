@@ -1,12 +1,12 @@
 //! The side index from Raft entries to the frames of one segment.
 //!
-//! The index has one [`FramePlace`] for each frame of the segment, in order. A frame is one entry,
-//! but for the gaps that compaction leaves: these stand for several. So each place says how many
-//! entries there are up to the frame's end. An entry's ordinal is its Raft index minus the
-//! segment's first. The active segment's places are a paged list. The file is written when a
-//! segment is sealed and when a log is closed. It holds all that opening the segment needs, so a
-//! sealed segment is not scanned, and its places are read a block at a time. The file can be
-//! rebuilt by scanning the log, so it is not synced: whoever reads one checks it.
+//! The index has one [`FramePlace`] (a "place") for each frame of the segment, in order. A frame is
+//! one entry, except for compaction gaps, which cover several. So each place stores the number of
+//! entries up to the frame's end. An entry's ordinal is its Raft index minus the segment's first.
+//! The active segment's places are a paged list. The file is written when a segment is sealed and
+//! when a log is closed. It holds all that opening the segment needs, so a sealed segment is not
+//! scanned, and its places are read a block at a time. The file can be rebuilt by scanning the log,
+//! so it is not synced, but verified when it is read.
 //!
 //! ```text
 //! NNN.ridx
@@ -25,8 +25,8 @@
 //! (offset, length, epoch, that checksum), so a place has a checksum of these. The two together
 //! cover the whole batch.
 //!
-//! Version 3 is for segments with gaps. Without them each frame is one entry, and the file has
-//! version 2, which releases from before there was compaction read and write, too.
+//! Version 3 is for segments with compaction gaps. Without gaps, each frame is one entry and the
+//! file has version 2, which releases that predate compaction also read and write.
 
 use std::io;
 
@@ -39,20 +39,20 @@ use crate::paged::Item;
 const MAGIC: &[u8; 4] = b"SGRX";
 const VERSION: u32 = 2;
 const VERSION_WITH_GAPS: u32 = 3;
-/// The header of version 2; that of version 3 has one more number.
+/// The header size in version 2. Version 3 adds one `u32`.
 const HEADER_BYTES: usize = 4 + 4 + 6 * 8 + 5 * 4;
 const EPOCH_BYTES: usize = 24;
 const CRC_BYTES: usize = 4;
 
-/// Number of places in a block, which is read at once.
+/// The number of frame locations in a block, which is the unit of reading.
 pub const BLOCK_FRAMES: usize = if cfg!(test) { 8 } else { 256 };
 
-/// Where a frame lies in its segment. The default stands before a segment's first frame.
+/// The location of a frame in its segment. The default value precedes the first frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FramePlace {
     pub position: u32,
-    /// The Kafka offset after the frame, relative to the segment's base offset. A frame without
-    /// offsets has the same as the frame before it.
+    /// The Kafka offset after the frame, relative to the segment's base offset. A frame that covers
+    /// no offsets repeats the previous frame's value.
     pub relative_next_offset: u32,
     pub prefix_crc: u32,
     /// How many entries the segment has up to the frame's end.
@@ -101,26 +101,26 @@ pub struct SegmentSummary {
 /// Counts and checksums of the index files of a segment that takes no more appends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct IndexFiles {
-    /// Number of places in the `.ridx` file.
+    /// The number of frames listed in the `.ridx` file.
     pub frames: usize,
-    /// Number of entries that the frames stand for.
+    /// The number of Raft entries in those frames.
     pub entries: usize,
     epochs: usize,
     pub offset_index_crc: u32,
     pub time_index_crc: u32,
 }
 
-/// Everything in a `.ridx` file except the places.
+/// Everything in a `.ridx` file except the frame locations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
     pub summary: SegmentSummary,
     pub files: IndexFiles,
-    /// The terms that wrote to the segment; the first may have begun before it.
+    /// The Raft terms of the segment's entries. The first term may begin in an earlier segment.
     pub epochs: Vec<EpochEntry>,
 }
 
-/// Encodes the `.ridx` file that belongs to the given index files. Also returns the counts and
-/// checksums with which all of them are read later.
+/// Encodes a segment's `.ridx` file, given the bytes of its offset and time indexes. Also returns
+/// the counts and checksums needed to read the three files later.
 pub fn encode(
     summary: &SegmentSummary,
     epochs: &[EpochEntry],
@@ -182,7 +182,7 @@ pub fn encode(
     (bytes, files)
 }
 
-/// Reads the head of a file; `None` if the head is damaged or does not fit the file's length.
+/// Reads the head of a `.ridx` file; `None` if it is corrupt or does not match the file's length.
 pub fn read_head(file: &dyn DiskFile) -> io::Result<Option<Head>> {
     let len = file.len()?;
     let mut bytes = vec![0; HEADER_BYTES];
@@ -190,11 +190,11 @@ pub fn read_head(file: &dyn DiskFile) -> io::Result<Option<Head>> {
         return Ok(None);
     }
     file.read_at(0, &mut bytes)?;
-    // All numbers of either version are in these bytes.
+    // `HEADER_BYTES` covers every field but the checksum, even in version 3.
     let Some((_, files)) = decode_header(&bytes) else {
         return Ok(None);
     };
-    // The file's length limits how much the counts can make us read.
+    // Check the counts against the file's length, so that corrupt ones cannot cause a huge read.
     if files.file_bytes() != len {
         return Ok(None);
     }
@@ -203,8 +203,8 @@ pub fn read_head(file: &dyn DiskFile) -> io::Result<Option<Head>> {
     Ok(decode_head(&bytes))
 }
 
-/// Reads the block of places that contains that of a frame, by the frame's number in the segment;
-/// `None` if it is damaged.
+/// Reads the block of frame locations that includes frame number `frame` of the segment; `None` if
+/// the block is corrupt.
 pub fn read_block(
     file: &dyn DiskFile,
     files: &IndexFiles,
@@ -226,7 +226,7 @@ pub fn read_block(
 }
 
 impl IndexFiles {
-    /// Whether any frame stands for several entries.
+    /// Whether any frame is a compaction gap that covers several entries.
     fn has_gaps(&self) -> bool {
         self.frames != self.entries
     }
@@ -302,7 +302,7 @@ fn decode_head(bytes: &[u8]) -> Option<Head> {
     })
 }
 
-/// `first` is the number of the block's first frame.
+/// Decodes the block that begins with frame number `first`; `None` if it is corrupt.
 fn decode_block(bytes: &[u8], files: &IndexFiles, first: usize) -> Option<Vec<FramePlace>> {
     let (crc, places) = bytes.split_first_chunk::<CRC_BYTES>()?;
     if u32::from_be_bytes(*crc) != crc32fast::hash(places) {

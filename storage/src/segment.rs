@@ -1,8 +1,7 @@
-//! A segment of a log: a file of batches and what is known about it.
+//! A log segment: a file of batches, with its indexes and metadata.
 //!
-//! The owner of the log appends. Readers on other threads see only the bytes below
-//! [`Segment::end`], which is published after these are written. A sealed segment never changes
-//! again.
+//! The log's owner appends. Readers on other threads see only the bytes below [`Segment::end`],
+//! which advances after they are written. A sealed segment never changes again.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -24,15 +23,15 @@ use crate::paged::BackingFile;
 use crate::raft_index::{self, BLOCK_FRAMES, FramePlace, IndexFiles, SegmentSummary};
 use crate::segment_index::{OffsetEntry, SparseIndex, TimeEntry};
 
-/// Stands for a missing timestamp, of a batch or of all batches of a segment.
+/// Marks a batch, or a whole segment, that has no timestamp.
 pub const NO_TIMESTAMP: i64 = -1;
 
 /// Index interval for indexes that are rebuilt from the log: Kafka's default, since the topic's own
 /// setting is not known here.
 const REBUILT_INDEX_INTERVAL_BYTES: usize = 4096;
 
-/// The extensions of a segment's files, but for the producers' snapshot. The log is the last:
-/// opening finds the remaining files of a segment by its log.
+/// The extensions of a segment's files, except the producer snapshot. `log` must be removed last,
+/// because opening finds a segment's leftover files through it.
 pub const SUFFIXES: [&str; 5] = ["index", "timeindex", "ridx", "txnindex", "log"];
 
 /// The name of a segment's file: its base offset in 20 digits, and a suffix.
@@ -49,23 +48,23 @@ pub fn base_offset_of(file_name: &str, suffix: &str) -> Option<i64> {
     digits.parse().ok()
 }
 
-/// Place, offsets and timestamp of one appended batch.
+/// The position, offsets and timestamp of one appended batch.
 #[derive(Debug, Clone, Copy)]
 pub struct AppendedFrame {
     pub position: u32,
     pub size: u32,
-    /// For internal frames at the segment's very start, one less than its base offset. They are not
-    /// indexed.
+    /// For an internal frame at the very start of a segment, this is the segment's base offset
+    /// minus one. Such frames are not indexed.
     pub last_offset: i64,
     pub next_offset: i64,
     /// The largest timestamp of the batch's records; -1 if there is none.
     pub max_timestamp: i64,
-    /// How many Raft entries the frame stands for.
+    /// The number of Raft entries that the frame covers.
     pub entries: u32,
     pub is_internal: bool,
 }
 
-/// Where a read may take its bytes from.
+/// Whether a read may block on the disk, or must be served from memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Disk,
@@ -77,7 +76,7 @@ pub enum Source {
 #[derive(Debug)]
 pub struct WriteFailure {
     pub error: io::Error,
-    /// Whether nothing of the write is left in the file.
+    /// Whether the partial write was fully removed from the file.
     pub undone: bool,
 }
 
@@ -88,7 +87,7 @@ pub struct Segment {
     first_index: RaftIndex,
     /// Open while the segment is active; a sealed one is opened when it is first read.
     file: Mutex<Option<Arc<dyn DiskFile>>>,
-    /// Number of published bytes.
+    /// The number of bytes that are visible to readers.
     end: AtomicU64,
     next_offset: AtomicI64,
     max_timestamp: AtomicI64,
@@ -97,26 +96,26 @@ pub struct Segment {
     first_write_ms: AtomicI64,
     last_write_ms: AtomicI64,
     index: RwLock<Option<SparseIndex>>,
-    /// Whether the sparse index was made from the log, since its files are lost or damaged. Such an
-    /// index stays in memory: to make it takes a read of the whole segment.
+    /// Whether the sparse index was rebuilt from the log because its files are lost or corrupt. It
+    /// is then never unloaded, since rebuilding reads the whole segment.
     is_index_rebuilt: AtomicBool,
     bookmarks: Bookmarks,
     mapping: ArcSwapOption<Mapping>,
-    /// End of the zeros that a truncation has left. The file must not become shorter than this.
+    /// The end of the range that a truncation zeroed. The file must not become shorter than this.
     zeros_end: AtomicU64,
-    /// Number of bytes to map: the file will not grow beyond.
+    /// The number of bytes to map, which the file will not exceed.
     reserve_bytes: u64,
     /// Whether the segment takes no more appends.
     sealed: AtomicBool,
-    /// Whether another segment takes this one's files; see [`Segment::pin`].
+    /// Whether the files are held open because they are being replaced; see [`Segment::pin`].
     pinned: AtomicBool,
-    /// Counts and checksums of the index files, if these exist and fit the segment.
+    /// Counts and checksums of the index files, if they exist and match the segment.
     index_files: Mutex<Option<IndexFiles>>,
     /// The `.ridx` file of a pinned segment.
     places_file: Mutex<Option<Arc<dyn DiskFile>>>,
-    /// The places of a sealed segment whose index files could not be written.
+    /// A sealed segment's frame locations, held in memory if its index files could not be written.
     resident_places: OnceLock<Vec<FramePlace>>,
-    /// The time of a sealed segment's first batch that has one, once somebody has asked for it.
+    /// A sealed segment's first batch timestamp, cached on first use.
     first_time: OnceLock<Option<i64>>,
     /// The aborted transactions that end in this segment.
     aborted: ArcSwap<AbortedIndex>,
@@ -193,7 +192,7 @@ impl Segment {
         self.directory.join(file_name(self.base_offset, suffix))
     }
 
-    /// The error for committed bytes that are not those that were written.
+    /// Builds the corruption error for invalid bytes at `position` of the segment's log file.
     pub fn damage(&self, position: u64, reason: impl ToString) -> io::Error {
         let (file, reason) = (self.path("log"), reason.to_string());
         io::Error::new(
@@ -230,7 +229,7 @@ impl Segment {
         )
     }
 
-    /// Adds the write times of batches that follow the segment's others.
+    /// Extends the segment's write times with those of newly added batches.
     pub fn note_writes(&self, (first_ms, last_ms): (i64, i64)) {
         if self.first_write_ms.load(Ordering::Relaxed) == NO_TIMESTAMP {
             self.first_write_ms.store(first_ms, Ordering::Relaxed);
@@ -275,9 +274,9 @@ impl Segment {
         self.sealed.load(Ordering::Acquire)
     }
 
-    /// Loads all that readers may still want of the segment, and keeps it, because the segment's
-    /// files are about to be renamed, replaced or removed. The names of the index files have
-    /// `ending` added.
+    /// Keeps the segment readable while its files are renamed, replaced or removed, by opening or
+    /// loading everything that readers need. `ending` is the extra suffix on the index files'
+    /// names.
     pub fn pin(&self, ending: &str) -> io::Result<()> {
         self.pinned.store(true, Ordering::Release);
         self.file()?;
@@ -291,7 +290,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Takes [`Self::pin`] back: the files have their names, and keep them.
+    /// Undoes [`Self::pin`], once the segment's files have their final names.
     pub fn unpin(&self) {
         self.pinned.store(false, Ordering::Release);
         *self.kept_places() = None;
@@ -309,15 +308,15 @@ impl Segment {
     }
 
     fn release_file(&self) {
-        // The lock comes first. Otherwise this could close the file that `pin` has just opened.
+        // Lock before checking the pin, or this could close the file that `pin` has just opened.
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.is_pinned() {
             *file = None;
         }
     }
 
-    /// Frees what a sealed segment can load again when it is next read. Readers that hold its bytes
-    /// keep them.
+    /// Releases a sealed segment's mapping, file and indexes, which the next read loads again.
+    /// Bytes that readers already hold stay valid.
     pub fn unload(&self) {
         if self.is_pinned() {
             return;
@@ -344,7 +343,7 @@ impl Segment {
             .unwrap_or_else(PoisonError::into_inner) = files;
     }
 
-    /// Takes over the end of a truncation's zeros from another handle of the same file.
+    /// Copies `zeros_end` from another `Segment` for the same file.
     pub fn keep_zeros_of(&self, other: &Self) {
         let zeros_end = other.zeros_end.load(Ordering::Relaxed);
         self.zeros_end.fetch_max(zeros_end, Ordering::Relaxed);
@@ -354,8 +353,7 @@ impl Segment {
         self.aborted.load_full()
     }
 
-    /// Sets the aborted transactions to those of another handle of the same segment, or to those
-    /// that opening found.
+    /// Sets the aborted transaction index, shared with another `Segment` or found by recovery.
     pub fn share_aborted(&self, aborted: Arc<AbortedIndex>) {
         self.aborted.store(aborted);
     }
@@ -368,7 +366,7 @@ impl Segment {
         *self.index.write().unwrap_or_else(PoisonError::into_inner) = Some(index);
     }
 
-    /// Writes slices at the end. Nothing is published; see [`Self::publish`].
+    /// Writes slices at the segment's end. Readers see them only after [`Self::publish`].
     pub fn write(&self, slices: &[IoSlice<'_>]) -> Result<(), WriteFailure> {
         let nothing_written = |error| WriteFailure {
             error,
@@ -377,8 +375,8 @@ impl Segment {
         let file = self.file().map_err(nothing_written)?;
         let end = self.end();
         file.write_at(end, slices).map_err(|error| {
-            // Part of the write may be in the file. It must not come back after a power failure,
-            // when other entries have been acknowledged in its place.
+            // Durably undo a partial write. It must not reappear after a power failure, once other
+            // entries have been acknowledged in its place.
             let zeros_end = self.zeros_end.load(Ordering::Relaxed).max(end);
             let undone = file
                 .set_len(zeros_end)
@@ -390,7 +388,7 @@ impl Segment {
         })
     }
 
-    /// Writes zeros from the segment's end up to a position, and syncs.
+    /// Writes zeros from the segment's end up to position `to`, and syncs.
     pub fn zero_behind(&self, to: u64) -> io::Result<()> {
         static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
         let file = self.file()?;
@@ -420,7 +418,8 @@ impl Segment {
             end = u64::from(frame.position) + u64::from(frame.size);
             next_offset = frame.next_offset;
             if frame.is_internal {
-                // Internal frames have no entries, but a scan must not pass many of them.
+                // Internal frames are not indexed, but count towards the interval to keep scans
+                // short.
                 *bytes_since_index = bytes_since_index.saturating_add(frame.size);
                 continue;
             }
@@ -507,7 +506,7 @@ impl Segment {
         }
     }
 
-    /// Like [`Self::write_index_files`], with something added to the files' names.
+    /// Like [`Self::write_index_files`], but appends `ending` to the file names.
     pub fn write_index_files_as(
         &self,
         ending: &str,
@@ -517,7 +516,7 @@ impl Segment {
         let (offsets, times) = {
             let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
             let index = index.get_or_insert_default();
-            // The last entry covers the whole segment, as after a roll in Kafka.
+            // Add a final time index entry that covers the whole segment, as Kafka does on a roll.
             self.push_time(index);
             (index.encode_offsets(), index.encode_times())
         };
@@ -567,9 +566,8 @@ impl Segment {
         }
     }
 
-    /// Reads the block of a sealed segment's places that contains that of a frame. Returns the
-    /// number of the block's first frame and the places. `None` if they must be rebuilt from the
-    /// log.
+    /// Reads the block of a sealed segment's frame locations that includes frame number `frame`.
+    /// Returns the number of its first frame and the locations; `None` if they must be rebuilt.
     pub fn places_around(&self, frame: usize) -> io::Result<Option<(usize, Vec<FramePlace>)>> {
         let first = frame - frame % BLOCK_FRAMES;
         if let Some(places) = self.resident_places.get() {
@@ -593,13 +591,12 @@ impl Segment {
         drop(self.resident_places.set(places));
     }
 
-    /// The time of a sealed segment's first batch that has one, if that is known without reading
-    /// the file.
+    /// The cached result of `find_first_time`, if there is one. Does no file I/O.
     pub fn known_first_time(&self) -> Option<Option<i64>> {
         self.first_time.get().copied()
     }
 
-    /// Finds the time of a sealed segment's first batch that has one.
+    /// Reads and caches the timestamp of the first batch in a sealed segment that has one.
     pub fn find_first_time(&self) -> io::Result<Option<i64>> {
         let mut frames = Frames::new(self, 0, BATCH_HEADER_BYTES);
         while let Some(frame) = frames.next()? {
@@ -627,7 +624,7 @@ impl Segment {
         position.ok_or_else(|| io::ErrorKind::WouldBlock.into())
     }
 
-    /// Notes that a read has ended with the batch at this position.
+    /// Bookmarks the last batch of a read, so that a read from `next_offset` needs no index lookup.
     pub fn note_read(&self, position: u64, next_offset: i64) {
         if let Ok(position) = u32::try_from(position) {
             self.bookmarks.note(self.relative(next_offset), position);
@@ -666,8 +663,8 @@ impl Segment {
         Some(index)
     }
 
-    /// Builds the sparse index from the log. Damage in the log ends the index early; whoever reads
-    /// that far finds the damage.
+    /// Builds the sparse index by scanning the log. Corruption ends the index early, and is
+    /// reported only when a reader reaches it.
     fn rebuild_index(&self) -> SparseIndex {
         let mut index = SparseIndex::default();
         let mut bytes_since_index = 0;
@@ -696,8 +693,9 @@ impl Segment {
         index
     }
 
-    /// Reads at most `bytes_max` published bytes from `position` on. Returns memory that ends with
-    /// them, and the position at which that memory begins.
+    /// Reads at most `bytes_max` published bytes from `position` on. Returns a buffer's start
+    /// position in the file, and the buffer. It ends with those bytes, but may begin before
+    /// `position`.
     pub fn read(
         &self,
         position: u64,
@@ -745,14 +743,14 @@ impl Segment {
         }))
     }
 
-    /// Removes the segment's files. Readers that hold its bytes keep them.
+    /// Removes the segment's files. Bytes that readers already hold stay valid.
     pub fn remove_files(&self) -> io::Result<()> {
         self.remove("snapshot")?;
         self.remove_replaced_files()
     }
 
-    /// Like [`Self::remove_files`], for a segment whose offsets are in another one now. So the
-    /// producers' snapshot of that name still counts.
+    /// Like [`Self::remove_files`], for a segment that was merged into another. Keeps the producer
+    /// snapshot at its base offset, which is still valid.
     pub fn remove_replaced_files(&self) -> io::Result<()> {
         SUFFIXES.iter().try_for_each(|suffix| self.remove(suffix))
     }

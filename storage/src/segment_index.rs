@@ -8,9 +8,9 @@
 //! ```
 //!
 //! All numbers are big-endian, and offsets are relative to the segment's base offset. A lookup
-//! gives the entry from which the log must be scanned. An index says nothing about the log after
-//! its last entry. It can always be rebuilt from the log, so it is neither synced nor trusted:
-//! whoever loads one checks it against the log.
+//! gives the entry from which the log must be scanned. An index does not cover the log after its
+//! last entry. It can always be rebuilt from the log, so it is neither synced nor trusted: it is
+//! checked against the log when it is loaded.
 //!
 //! Only the newest entries are in memory; see [`crate::paged`].
 
@@ -79,7 +79,7 @@ pub struct SparseIndex {
 }
 
 impl SparseIndex {
-    /// Adds an entry for a batch. Entries come in the order of the log.
+    /// Adds an offset index entry. One that is out of log order is ignored.
     pub fn push_offset(&mut self, entry: OffsetEntry) {
         let in_order = self
             .offsets
@@ -90,7 +90,7 @@ impl SparseIndex {
         }
     }
 
-    /// Adds the largest timestamp so far, unless it has not grown.
+    /// Adds a time index entry, unless its timestamp or offset does not exceed the last entry's.
     pub fn push_time(&mut self, entry: TimeEntry) {
         let grown = self.times.last().is_none_or(|last| {
             last.timestamp < entry.timestamp && last.relative_offset < entry.relative_offset
@@ -115,13 +115,13 @@ impl SparseIndex {
             .then(|| self.position_before(relative_offset))
     }
 
-    /// The last entry with a timestamp below `timestamp`. No batch up to that entry is as late as
+    /// The last time index entry below `timestamp`. All batches up to it are older than
     /// `timestamp`.
     pub fn time_before(&self, timestamp: i64) -> Option<TimeEntry> {
         self.times.hint(|entry| entry.timestamp < timestamp)
     }
 
-    /// The last entry of a batch that ends before an offset.
+    /// The last time index entry whose offset is below `relative_offset`.
     pub fn time_below(&self, relative_offset: u32) -> Option<TimeEntry> {
         self.times
             .hint(|entry| entry.relative_offset < relative_offset)
@@ -153,7 +153,7 @@ impl SparseIndex {
         paged::encode(self.times.gather_hints())
     }
 
-    /// Moves older entries to the files, which `backing_file` names by their suffixes.
+    /// Moves older entries to the index files. `backing_file` maps a file suffix to its file.
     pub fn page_out(&mut self, backing_file: impl Fn(&str) -> BackingFile) -> io::Result<()> {
         self.offsets.page_out(|| backing_file("index"))?;
         self.times.page_out(|| backing_file("timeindex"))
@@ -165,8 +165,8 @@ impl SparseIndex {
         self.times.rely_on(backing_file("timeindex"));
     }
 
-    /// Reads both files' bytes. `None` if the entries are not in order or lie outside a log of
-    /// `log_bytes` bytes; the indexes must be rebuilt then.
+    /// Decodes the `.index` and `.timeindex` files. `None` if the entries are out of order or lie
+    /// outside a log of `log_bytes` bytes; the indexes must then be rebuilt.
     pub fn decode(offsets: &[u8], times: &[u8], log_bytes: u64) -> Option<Self> {
         let mut index = Self::default();
         let ((offset_entries, []), (time_entries, [])) = (

@@ -1,4 +1,4 @@
-//! How far the event times of records are out of order, for the advice on late records.
+//! Measures how far out of order event times are, for the hints about late records.
 //!
 //! ```text
 //! behind signed | has a record ahead u8 | if so: source signed32 | offset, time, by signed
@@ -7,16 +7,16 @@
 use serde::{Deserialize, Serialize};
 use streamgauge_common::codec::{CodecError, Reader, put_bool, put_signed};
 
-/// The extremes among some records. Adding the same records again changes nothing.
+/// The worst out-of-orderness among some records. Adding the same records again changes nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Disorder {
-    /// The most by which a record was behind the latest event time before it, among those that a
-    /// watermark can make late. With this bound on out-of-orderness, none of them is late.
+    /// The largest lag behind the latest earlier event time, among the records that can become
+    /// late. With this as the out-of-orderness bound, none of them would be late.
     pub behind_ms: i64,
-    /// The most by which a late record was behind the watermark. Only merge knows this.
+    /// The largest lag of a late record behind the watermark. Only merge sets it.
     pub late_by_ms: i64,
-    /// The record that was furthest ahead of the broker's clock, and moved the watermark.
+    /// The record furthest ahead of the broker's clock, among those that advanced the watermark.
     pub ahead: Option<RecordAhead>,
 }
 
@@ -52,7 +52,7 @@ impl Disorder {
         }
     }
 
-    /// Writes what combine knows.
+    /// Encodes the fields that combine sets, which excludes `late_by_ms`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_signed(out, self.behind_ms);
         put_bool(out, self.ahead.is_some());
@@ -80,7 +80,7 @@ impl Disorder {
     }
 }
 
-/// Measures the disorder of one source partition while its records are folded.
+/// Measures the out-of-orderness of one source partition while its records are aggregated.
 #[derive(Debug)]
 pub struct DisorderMeter {
     pub source: i32,
@@ -91,7 +91,7 @@ pub struct DisorderMeter {
 }
 
 impl DisorderMeter {
-    /// Notes a record that moves the watermark.
+    /// Updates `newest_ms` for a record that advances the watermark, and tracks future times.
     #[inline]
     pub fn advance(&mut self, event_time: i64, offset: impl FnOnce() -> i64) {
         if event_time <= self.newest_ms {
@@ -108,7 +108,7 @@ impl DisorderMeter {
         }
     }
 
-    /// Notes a record that a watermark can make late.
+    /// Updates `behind_ms` for a record that a watermark can make late.
     #[inline]
     pub fn count(&mut self, event_time: i64) {
         let behind_ms = self.newest_ms.saturating_sub(event_time);

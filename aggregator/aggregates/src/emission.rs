@@ -1,13 +1,13 @@
 //! When the results of a window are emitted.
 
-/// When a window is reported. Each result replaces the one before.
+/// When a window's results are emitted. Each result replaces the previous one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Emission {
-    /// Once the window is over.
+    /// Once, when the window closes.
     #[default]
     OnClose,
-    /// Also whenever it has changed, at most once in so many milliseconds.
+    /// On close, and on changes, at most once per this many milliseconds.
     Every(i64),
-    /// Also whenever it has changed.
+    /// On close, and on every change.
     OnChange,
 }

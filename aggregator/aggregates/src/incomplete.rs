@@ -1,7 +1,7 @@
-//! The event times whose results may differ from their query, each with the cause and the size.
+//! The event time ranges whose results may be incomplete, each with the cause and size of the loss.
 //!
-//! A range has the counts of its worst window. They stay an upper bound for each of its windows
-//! when ranges are cut or joined, and when a job downstream adds windows up.
+//! A range stores the loss counts of its worst window. They remain an upper bound for each of its
+//! windows when ranges are split or joined, and when a downstream job adds windows up.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -10,9 +10,9 @@ use streamgauge_common::message::with_help;
 use streamgauge_common::share::Share;
 use streamgauge_common::timestamp::timestamp_text;
 
-/// Beyond this number, two neighbouring ranges of a cause are joined.
+/// The maximum number of ranges. Beyond it, neighbouring ranges with the same cause are joined.
 const RANGES_MAX: usize = 64;
-/// Ranges are cut to the years 0 to 9999, which every reader can show.
+/// Ranges are clamped to the years 0 to 9999, which every client can display.
 const TIMES: std::ops::Range<i64> = -62_167_219_200_000..253_402_300_799_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,17 +21,17 @@ pub enum Loss {
     /// Records, updates or deletions have arrived after their windows were final.
     Late,
     Unreadable,
-    /// Records were gone before the job read them.
+    /// Records were deleted before the job read them.
     Missed,
-    /// State, such as a counter's previous reading, links the window to one that lacks records.
-    /// Or the window was open to missed records, whose event times are unknown. Earlier releases
-    /// stored `reset` for results that may stem from a former version.
+    /// The window depends, through state such as a counter's previous reading, on one that lacks
+    /// records. Or missed records, whose event times are unknown, may have belonged to it. Earlier
+    /// releases stored `reset` for results that may stem from a former job version.
     #[serde(alias = "reset")]
     Indirect,
 }
 
 impl Loss {
-    /// The causes that a batch can carry, in the order of their numbers.
+    /// The causes that a batch can carry, indexed by their encoded number.
     const ALL: [Loss; 4] = [Loss::Late, Loss::Unreadable, Loss::Missed, Loss::Indirect];
 
     fn text(self, size: Option<Share>) -> String {
@@ -48,7 +48,7 @@ impl Loss {
     }
 }
 
-/// The times `from..to`, in milliseconds.
+/// A loss that affects the event times `from..to`, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LostRange {
     pub cause: Loss,
@@ -64,8 +64,8 @@ impl LostRange {
         self.size.is_some_and(Share::is_minor)
     }
 
-    /// The time that charts would newly shade if this range were joined with the next, and the
-    /// time that would newly be marked.
+    /// The cost of joining this range with `next`: the extra time that charts would shade as a
+    /// major loss, and the extra time that would be marked at all.
     fn cost_of_joining(&self, next: &LostRange) -> (u64, u64) {
         let gap = next.from.abs_diff(self.to);
         let shaded = match (self.is_minor(), next.is_minor()) {
@@ -78,14 +78,14 @@ impl LostRange {
     }
 }
 
-/// How a new range combines with a known one of its cause, where they overlap.
+/// How the sizes of a new and an existing range with the same cause combine where they overlap.
 #[derive(Clone, Copy, Debug)]
 pub enum Overlap {
-    /// Both may stand for the same records, so the worse size holds.
+    /// Both may count the same records, so the worse size is kept.
     Worst,
     /// The two ranges count different records, so their sizes add up.
     Sum,
-    /// The new one is a later count of the same records.
+    /// The new range is a later count of the same records, so its size replaces the old one.
     Replace,
 }
 
@@ -99,7 +99,7 @@ impl Overlap {
     }
 }
 
-/// Ranges in the order of their causes and times. Those of one cause do not overlap.
+/// Loss ranges, sorted by cause and then by time. Ranges with the same cause do not overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<LostRange>")]
 pub struct Incomplete(Vec<LostRange>);
@@ -143,7 +143,7 @@ impl Incomplete {
         self.0.retain(|it| !it.is_minor());
     }
 
-    /// The times so far before and after the losses, as indirect ones of the same sizes.
+    /// The `before_ms` before and the `after_ms` after each range, as indirect losses of its size.
     #[must_use]
     pub fn around(&self, before_ms: i64, after_ms: i64) -> Incomplete {
         let (mut around, cause) = (Incomplete::default(), Loss::Indirect);
@@ -164,7 +164,7 @@ impl Incomplete {
         around
     }
 
-    /// True if charts would shade a time of these ranges, and not that of the `later` ones.
+    /// True if a major loss here, which charts shade, overlaps a minor one of its cause in `later`.
     pub fn overstates(&self, later: &Incomplete) -> bool {
         self.0.iter().filter(|it| !it.is_minor()).any(|major| {
             let mut minor = later.0.iter().filter(|it| it.is_minor());
@@ -229,7 +229,7 @@ impl Incomplete {
         self.overlay(other, Overlap::Worst);
     }
 
-    /// The parts that lie in `from..to`.
+    /// The ranges clipped to `from..to`.
     #[must_use]
     pub fn within(&self, from: i64, to: i64) -> Incomplete {
         self.map(|range| (range.from.max(from), range.to.min(to)))
@@ -249,7 +249,7 @@ impl Incomplete {
         let causes = self.0.chunk_by(|one, next| one.cause == next.cause);
         let is_direct = |it: &LostRange| it.cause != Loss::Indirect;
         let parts = Vec::from_iter(causes.filter_map(|ranges| {
-            // Minor losses must not widen the period of a major one.
+            // Ignore minor losses if there is a major one, so that they do not widen its period.
             let is_minor = ranges.iter().all(LostRange::is_minor);
             let ranges = || ranges.iter().filter(|it| it.is_minor() == is_minor);
             let (first, last) = (ranges().next()?, ranges().next_back()?);

@@ -1,4 +1,4 @@
-//! Counts the records and the losses of each input by pane, which gives loss marks their sizes.
+//! Counts the records and the losses of each input by pane, to compute the size of each loss.
 //!
 //! Records that go uncounted can only make a loss look larger.
 //!
@@ -18,25 +18,25 @@ use streamgauge_common::share::Share;
 use crate::incomplete::{Loss, LostRange};
 use crate::window::WindowAssigner;
 
-/// The most panes that are counted between two flushes.
+/// The maximum number of panes that are counted between two flushes.
 pub const PANES_MAX: usize = 4_096;
 /// Sessions and jobs without windows are counted by the minute.
 const MINUTE_MS: i64 = 60_000;
 
-/// The start of a pane, and the number of an input.
+/// The start of a pane, and the index of an input.
 pub type PaneKey = (i64, usize);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PaneCounts {
     pub by_pane: BTreeMap<PaneKey, PaneCount>,
-    /// True if a loss has found no room.
+    /// True if a loss went uncounted because `PANES_MAX` was reached.
     pub has_overflowed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PaneCount {
-    /// With the lost records, and without the filtered ones.
+    /// The number of records, including lost ones and excluding filtered ones.
     pub records: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub filtered: u64,
@@ -44,7 +44,7 @@ pub struct PaneCount {
     pub late: Option<LostRecords>,
     #[serde(skip_serializing_if = "is_default")]
     pub unreadable: Option<LostRecords>,
-    /// The unreadable records that have not reached the filter.
+    /// The number of unreadable records that failed before the filter was applied.
     #[serde(skip_serializing_if = "is_default")]
     pub unparsed: u64,
 }
@@ -60,7 +60,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The times that are counted together with this one.
+/// The time range in which `time_ms` is counted: its pane, or its minute if there are no windows.
 pub fn counted_span(windows: Option<&WindowAssigner>, time_ms: i64) -> Range<i64> {
     let start = time_ms.saturating_sub(time_ms.rem_euclid(MINUTE_MS));
     match windows.map(|it| it.pane_at(time_ms)) {
@@ -115,7 +115,8 @@ impl PaneCount {
             .late
             .map(|it| range(Loss::Late, it, Share::new(it.count, self.records)));
         let unreadable = self.unreadable.map(|it| {
-            // A selective filter would have dropped most of the unparsed records too.
+            // Relate unparsed records to all records, including the filtered ones, because a
+            // selective filter would have dropped most of them too.
             let shares = [
                 Share::new(self.unparsed, self.records.saturating_add(self.filtered)),
                 Share::new(it.count.saturating_sub(self.unparsed), self.records),
@@ -150,7 +151,7 @@ impl PaneCounts {
             .for_each(|(key, it)| self.add(*key, it));
     }
 
-    /// Writes what combine knows, so no late records.
+    /// Encodes the counts that combine sets, which excludes `late`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_bool(out, self.has_overflowed);
         put_unsigned(out, self.by_pane.len() as u64);
@@ -201,7 +202,7 @@ impl PaneCounts {
     }
 }
 
-/// Counts records while they are folded. A record in the pane of the last one costs no lookup.
+/// Counts records by pane during aggregation. Consecutive records of one pane need no lookup.
 #[derive(Debug, Default)]
 pub struct PaneCounter {
     windows: Option<WindowAssigner>,
@@ -227,7 +228,7 @@ impl PaneCounter {
         self.input = input;
     }
 
-    /// True if the last record and all these times are in one pane.
+    /// True if all of `times` are in the same pane as the last counted record.
     #[inline]
     pub fn is_current(&self, times: &[i64]) -> bool {
         times
@@ -265,7 +266,7 @@ impl PaneCounter {
         self.span = counted_span(self.windows.as_ref(), time_ms);
     }
 
-    /// All counts so far. A time between two windows is in none.
+    /// Flushes `current` and returns all counts. Records between two windows are not counted.
     #[inline]
     pub fn counts(&mut self) -> &mut PaneCounts {
         let current = std::mem::take(&mut self.current);

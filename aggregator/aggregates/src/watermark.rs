@@ -1,4 +1,4 @@
-//! Watermarks: how far event time has come in each source partition, and in the job as a whole. The
+//! Watermarks: the progress of event time in each source partition, and in the job as a whole. The
 //! rules are Flink's (`BoundedOutOfOrdernessWatermarks`, `WatermarkOutputMultiplexer`).
 //!
 //! A partition's watermark is the latest event time seen, minus the bound on out-of-orderness,
@@ -6,10 +6,10 @@
 //! over its partitions. Idle partitions do not hold it back; a partition that has not reported yet
 //! does.
 //!
-//! When *every* partition is idle, the greatest watermark counts, as in Flink since FLINK-38454. It
-//! is at least as high as the minimum over any of the partitions. So it does not matter in which
-//! order they fell idle, and a stage that sees only the end of it comes to the same watermark. No
-//! watermark ever goes back.
+//! When *every* partition is idle, the job uses the greatest watermark, as Flink does since
+//! FLINK-38454. That is at least the minimum over any subset of the partitions. So the order in
+//! which they became idle does not matter, and a stage that receives only the final state computes
+//! the same watermark. Watermarks never decrease.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub const WATERMARK_MIN: i64 = i64::MIN;
 /// The watermark at the end of a bounded input: later than all windows and intervals.
 pub const END_OF_TIME: i64 = i64::MAX / 2;
 
-/// The bound on out-of-orderness of records whose times say nothing about those to come.
+/// The out-of-orderness bound for records in arbitrary order, which never advance the watermark.
 pub const UNORDERED: i64 = i64::MAX;
 
 /// The watermark of one source partition, and whether the partition is idle.
@@ -48,8 +48,8 @@ impl SourceWatermark {
         self.watermark = self.watermark.max(watermark);
     }
 
-    /// Applies a bound that is known from elsewhere, for instance from append times: no record at
-    /// or below it can arrive any more.
+    /// Raises the watermark to a bound from another source, such as append times: no record at or
+    /// below `at_least` can arrive any more.
     #[inline]
     pub fn raise(&mut self, at_least: i64) {
         self.watermark = self.watermark.max(at_least);
@@ -57,7 +57,7 @@ impl SourceWatermark {
 }
 
 /// The watermark of a job with these sources: the minimum over the active ones or, if all are idle,
-/// the greatest. `None` if there are none. Combine and merge both go by this function.
+/// the greatest. `None` if there are none. Both combine and merge use this function.
 pub fn job_watermark(sources: impl IntoIterator<Item = SourceWatermark>) -> Option<i64> {
     let mut greatest = None;
     let seen = sources.into_iter().inspect(|source| {

@@ -17,7 +17,7 @@ use streamgauge_stream::merge::{MergeError, MergeObserved, Merger, MergerConfig,
 
 use crate::remedy::Evidence;
 
-/// The most results of a dry run with empty windows.
+/// The maximum number of results of a dry run that emits empty windows.
 const RESULTS_MAX: usize = 1 << 20;
 
 /// A combiner that feeds a merger directly, without an internal topic.
@@ -28,7 +28,7 @@ pub struct DryRun {
     now_ms: i64,
     outputs: Outputs,
     disorder: Disorder,
-    /// By source: true if its first batch is not the start of its partition.
+    /// For each source id, true if its first batch does not begin at offset 0.
     lacks_start: BTreeMap<i32, bool>,
     /// The sources that have ended. Set only if the dry run stops at the last window with a record.
     ended: Option<Vec<i32>>,
@@ -37,8 +37,9 @@ pub struct DryRun {
 }
 
 impl DryRun {
-    /// `sources` has the [`streamgauge_physical_plan::events::source_id`] of each partition with
-    /// records. These count as stored when the job begins; see [`Plan::holds_history`].
+    /// Creates a dry run whose records count as already stored when the job begins; see
+    /// [`Plan::holds_history`]. `sources` has the [`streamgauge_physical_plan::events::source_id`]
+    /// of each partition with records.
     pub fn new(plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
         let mut dry_run = DryRun::live(plan, sources, now_ms);
         for source in sources {
@@ -47,7 +48,8 @@ impl DryRun {
         dry_run
     }
 
-    /// Like [`DryRun::new`], with the results of `empty: zero` up to the last window of a record.
+    /// Like [`DryRun::new`], but emits the results of `empty: zero`, up to the newest record's
+    /// window.
     pub fn with_empty_windows(plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
         let has_windows = plan.rules.is_none() && !plan.writes_records() && !plan.writes_table();
         if !has_windows || plan.forget_after_ms.is_none() {
@@ -63,13 +65,13 @@ impl DryRun {
 
     /// Like [`DryRun::new`], for records that arrive after the job has begun.
     pub fn live(mut plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
-        // Otherwise the end of the records would emit a day of empty windows.
+        // Disable empty windows, or the end of the input would emit a day of them.
         plan.forget_after_ms = None;
         DryRun::simulated(plan, sources, now_ms)
     }
 
-    /// Like [`DryRun::live`], for a caller that moves the clock and the watermarks. Such a dry run
-    /// has empty windows too, so end its streams with [`DryRun::advance_watermark`].
+    /// Like [`DryRun::live`], for a caller that advances the clock and the watermarks itself. Empty
+    /// windows are emitted too, so end the streams with [`DryRun::advance_watermark`].
     pub fn simulated(plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
         let (plan, count) = (Arc::new(plan), sources.len() as i32);
         let config = CombinerConfig {
@@ -80,10 +82,10 @@ impl DryRun {
         for source in sources {
             combiner.assign_source(*source, 0, 0, now_ms);
             let input = plan.inputs().get(split_source(*source).0).copied();
-            // Processing time is the instant after the watermark, which the runtime sets to its
-            // clock.
+            // Processing time is the watermark plus 1 ms, so set the watermark from the clock, as
+            // the runtime does.
             if let Some((_, Some(EventTime::Processing))) = input {
-                // It cannot fail, since the source is assigned.
+                // This cannot fail, since the source was assigned above.
                 _ = combiner.advance_watermark(*source, now_ms.saturating_sub(1));
             }
             if may_be_revised(&plan) {
@@ -126,7 +128,7 @@ impl DryRun {
         Ok(())
     }
 
-    /// Call this after the last record of each source partition.
+    /// Marks a source partition as finished. Call this after its last record.
     pub fn end(&mut self, source: i32) -> Result<(), String> {
         self.combiner.end_history(source);
         match &mut self.ended {
@@ -155,7 +157,7 @@ impl DryRun {
         self.combiner.counters()
     }
 
-    /// The outputs and the counters of [`DryRun::conclude`].
+    /// Like [`DryRun::conclude`], but returns only the outputs and combine's counters.
     pub fn finish(self) -> Result<(Outputs, CombinerCounters), String> {
         let outcome = self.conclude()?;
         Ok((outcome.outputs, outcome.counters))
@@ -178,7 +180,8 @@ impl DryRun {
         }
         let mut counters = counters_of(&self.combiner, &self.merger);
         counters.observed.disorder = self.disorder;
-        // A sample from the middle of a changelog updates rows whose inserts it lacks.
+        // Ignore change faults: a sample from the middle of a changelog has updates without their
+        // inserts.
         if self.lacks_start.values().any(|lacks| *lacks) {
             counters.observed.change_faults = Default::default();
         }
@@ -210,7 +213,7 @@ impl DryRun {
     }
 }
 
-/// Flushes combine into merge, and passes the outputs to `take` while that returns true.
+/// Flushes combine into merge, and passes the outputs to `take` until it returns false.
 fn flush_into(
     combiner: &mut Combiner,
     merger: &mut Merger,
@@ -243,7 +246,7 @@ pub(crate) fn counters_of(combiner: &Combiner, merger: &Merger) -> CombinerCount
     counters
 }
 
-/// True if the source has revisions, which come after the results of later windows and are not
+/// True if the source has revisions. They arrive after the results of later windows, but are not
 /// late.
 pub(crate) fn may_be_revised(plan: &Plan) -> bool {
     let latest = plan.latest.as_ref();
@@ -316,13 +319,12 @@ impl Outcome {
         streamgauge_diagnostics::on_late_records(plan, self.outputs.late.len() as u64, disorder)
     }
 
-    /// Fails if the records show that an aggregate uses a source field where a window bound is
-    /// meant.
+    /// Fails if the records show that an aggregate reads a source field instead of a window bound.
     pub fn check_window_bounds(&self, plan: &Plan) -> Result<(), String> {
         streamgauge_diagnostics::misused_bound(plan, &self.counters.observed).map_or(Ok(()), Err)
     }
 
-    /// The job's warnings, the most serious first. `plan` must be that of the dry run.
+    /// The job's warnings, the most serious first. `plan` must be the plan of the dry run.
     pub fn warnings(&self, plan: &Plan) -> Vec<Warning> {
         let results = self.outputs.results.len() as u64;
         let mut warnings =
@@ -338,7 +340,7 @@ impl Outcome {
     }
 }
 
-/// A warning for each reason for unreadable records, the most frequent first.
+/// Returns one warning for each reason why records were unreadable, the most frequent first.
 pub fn on_unreadable<'r>(
     plan: &Plan,
     counters: &CombinerCounters,

@@ -1,5 +1,5 @@
-//! What commands do with a job besides running it: ad hoc queries, dry runs, explanations, hints,
-//! and the query for the records behind a result.
+//! Job tools for commands: ad hoc queries, dry runs, plan explanations, hints, and the query for
+//! the source records behind a result.
 
 pub mod source_query;
 

@@ -16,16 +16,16 @@
 
 use streamgauge_physical_plan::plan::Plan;
 
-/// The verdict on a change.
+/// How a change of a declaration can be applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// The job behaves exactly as before.
     None,
-    /// May be applied while the job runs.
+    /// The change may be applied while the job runs.
     Compatible,
     /// A new version must take over. Lists the parts that differ.
     NeedsFreshState(Vec<String>),
-    /// Can never be applied to this topic, for the given reason.
+    /// The change can never be applied to this topic, for the given reason.
     Refused(String),
 }
 

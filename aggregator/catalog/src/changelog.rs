@@ -1,10 +1,10 @@
 //! Changelog modes: whether the records of a topic add up (append), or replace each other (upsert).
 //!
-//! Any window can be reported again: by the clock on a quiet stream, for late records, or with
-//! `emit`. So the results of every aggregation are upserts, and so are those of a filter over them.
-//! A rollup or a filter that reads such a topic begins with the step
+//! Any window can be emitted again: by the clock on an idle stream, for late records, or with
+//! `emit`. So the results of every aggregation are upserts, and so is the output of a filter over
+//! them. A rollup or a filter that reads such a topic begins with the step
 //! [`streamgauge_physical_plan::plan::Latest`]. Other jobs, and all readers of tables, get a
-//! [binding](crate::binding) that makes their scans take upserts.
+//! [binding](crate::binding) that makes their scans read upserts.
 
 use std::sync::Arc;
 
@@ -20,24 +20,26 @@ use crate::catalogue::{self, Definition, SourceTopic, writer_of};
 
 pub use streamgauge_physical_plan::upserts::{UpsertKey, Upserts};
 
-/// The upserts in a topic.
+/// Describes a topic of revisable job results: where its upserts come from, and how they are keyed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changelog {
-    /// The topic of the aggregation that makes them, and then those of the filters on their way.
+    /// The output topic of the originating aggregation, followed by that of each filter job after
+    /// it.
     pub chain: Vec<String>,
-    /// True if the keys lack the window, so that compaction keeps only each group's last one.
+    /// True if the keys omit the window, so that compaction keeps only each group's last window.
     pub is_keyed_by_group: bool,
     /// True for the results of a window aggregation, and false for single rows.
     pub has_windows: bool,
-    /// True if the bounds in the results are on the clocks of a zone.
+    /// True if the window bounds in the results are local times of a zone, and not instants.
     has_local_bounds: bool,
     key: UpsertKey,
-    /// The longest window; `None` for sessions.
+    /// The length of the longest window; `None` for sessions.
     window_ms: Option<i64>,
 }
 
 impl Changelog {
-    /// `None` if the records of the topic are appended, or are the rows of a table.
+    /// Traces a topic back to the job that revises its results. `None` if the topic is append-only,
+    /// or holds the rows of a table.
     pub fn of(topic: &str, find: &impl Fn(&str) -> SourceTopic) -> Option<Changelog> {
         let mut filters = Vec::<Arc<Plan>>::new();
         let mut topic = topic.to_owned();
@@ -47,7 +49,8 @@ impl Changelog {
             if makes_table(writer.job()?, plan) {
                 return None;
             }
-            // Without reports by the clock, nothing revises these results.
+            // These results are append-only: no emission by the clock, by `emit` or for late
+            // records.
             if !plan.reports_by_clock()
                 && plan.emission == Emission::OnClose
                 && plan.allowed_lateness_ms == 0
@@ -65,7 +68,7 @@ impl Changelog {
         None
     }
 
-    /// True if a key and a timestamp name one result. That timestamp is the end of its window.
+    /// True if a result is identified by its key and its timestamp, which is the end of its window.
     pub fn has_fixed_windows(&self) -> bool {
         self.key == UpsertKey::KeyAndTimestamp
     }
@@ -86,7 +89,7 @@ impl Changelog {
         }
     }
 
-    /// The changelog that a job without windows makes of this one.
+    /// The changelog that the windowless job `filter` writes when it reads this one.
     fn after(mut self, filter: &Plan) -> Option<Changelog> {
         self.upserts_for(filter)?;
         let keeps_timestamps =
@@ -100,7 +103,7 @@ impl Changelog {
         Some(self)
     }
 
-    /// How a job takes these upserts; `None` if it can only append.
+    /// How `plan` reads these upserts; `None` if it can only treat them as appends.
     pub fn upserts_for(&self, plan: &Plan) -> Option<Upserts> {
         plan.can_take_upserts().then_some(Upserts {
             key: self.key,
@@ -121,8 +124,8 @@ impl Changelog {
     }
 }
 
-/// Set if the job goes by event time, and takes each revision in this topic as a new row: the most
-/// by which its event times are known to be before the timestamps.
+/// If the job uses event time and reads each revision in `topic` as a new row, returns the known
+/// maximum by which its event times precede the record timestamps.
 pub fn lag_of_appended_revisions(
     plan: &Plan,
     topic: &str,
@@ -133,12 +136,13 @@ pub fn lag_of_appended_revisions(
     Some(changelog.lag_ms(plan).unwrap_or(0))
 }
 
-/// True if the job's scans tell the windows of a source apart, also if their keys do not.
+/// True if the job's scans use the timestamp to identify the windows of `source`, as its keys may
+/// not.
 pub fn names_windows_by_timestamp(job: &Declaration, source: &str) -> bool {
     job.bindings.windows.contains(source)
 }
 
-/// True if a job makes the topic, and each record replaces the row of its key for good.
+/// True if a job writes the topic as a table: each record permanently replaces its key's row.
 pub(crate) fn is_table(topic: &str, find: &impl Fn(&str) -> SourceTopic) -> bool {
     let writer = writer_of(&find(topic));
     writer.is_some_and(|it| {
@@ -148,7 +152,8 @@ pub(crate) fn is_table(topic: &str, find: &impl Fn(&str) -> SourceTopic) -> bool
     })
 }
 
-/// Under a declared key, the rows of one window may replace those of another.
+/// True if the job writes a table. That includes a declared key without a window column, under
+/// which the rows of one window may replace those of another.
 fn makes_table(job: &Declaration, plan: &Plan) -> bool {
     let key = job.tree.as_ref().map_or(&[][..], |tree| &tree.key);
     let has_window = key
@@ -157,12 +162,12 @@ fn makes_table(job: &Declaration, plan: &Plan) -> bool {
     plan.maintains_table() || plan.writes_rows() && !key.is_empty() && !has_window
 }
 
-/// How a job is to read its source; `None` if it appends.
+/// How a job reads the upserts of its source; `None` if it treats the records as appends.
 pub fn upserts_of(plan: &Plan, find: &impl Fn(&str) -> SourceTopic) -> Option<Upserts> {
     Changelog::of(&plan.source.topic, find)?.upserts_for(plan)
 }
 
-/// Warnings about sources whose records replace each other, where the job adds them up.
+/// Warnings about sources whose records replace each other, but which the job reads as appends.
 pub fn source_warnings(
     declaration: &Declaration,
     find: impl Fn(&str) -> SourceTopic,
@@ -185,7 +190,8 @@ pub fn source_warnings(
         let topic = &source.topic;
         let warning = match Changelog::of(topic, &find) {
             _ if plan.reads_as_changelog(topic) => continue,
-            // The job asks for that; see `binding::appended_table`.
+            // No warning: the job declares that it reads this table as a stream; see
+            // `binding::appended_table`.
             None if is_table(topic, &find) => continue,
             Some(_) if !plan.can_take_upserts() => revisions_are_appended(declaration, topic),
             Some(changelog) if changelog.is_keyed_by_group && is_compacted(topic) => format!(
@@ -216,8 +222,8 @@ pub fn source_warnings(
     warnings
 }
 
-/// Refuses a new version that would take each revision of a source's result as a new record, unless
-/// it declares that.
+/// Rejects a new version that would read each revision of a source's results as a new record,
+/// unless it declares `changelog: append`.
 pub(crate) fn check_revisions(
     stored: &StoredJob,
     find: &impl Fn(&str) -> SourceTopic,
@@ -234,7 +240,7 @@ pub(crate) fn check_revisions(
     })
 }
 
-/// A source whose revisions the plan takes as new records, although it does not declare that.
+/// Finds a source whose revisions the plan reads as new records, with no changelog mode declared.
 pub fn topic_of_appended_revisions<'p>(
     plan: &'p Plan,
     find: &impl Fn(&str) -> SourceTopic,

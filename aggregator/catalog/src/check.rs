@@ -23,7 +23,8 @@ use crate::parallelism::{fits_layout_of, laid_out};
 
 pub use streamgauge_physical_plan::plan::alerts::{check_rules_among, compile_rules};
 
-/// The most jobs of a chain that are looked at. Earlier releases accepted cycles of jobs.
+/// The most jobs to follow along a chain. The limit is needed since earlier releases accepted
+/// cycles.
 pub const CHAIN_JOBS_MAX: u32 = streamgauge_logical_plan::declaration::CHAIN_JOBS_MAX;
 
 /// Checks whether the declaration of `topic` may change from `old` to `new`. `partitions` is the
@@ -76,7 +77,7 @@ pub fn check_aggregation(
         Ok(new) => new,
         Err(CompileFailure::NoSource(reason)) => {
             return match catalogue::declaration(&new) {
-                // The topic may still be created, like the source of any aggregation.
+                // Accept a missing source: it may be created later, as for any other job.
                 Some(new) if find(&new.from.topic) == SourceTopic::Missing => {
                     check_partitions(new.partitions)
                 }
@@ -86,7 +87,7 @@ pub fn check_aggregation(
         Err(failure) => return Err(failure.to_string()),
     };
     check_partitions(new.partitions)?;
-    // A declaration that cannot be compiled has never run, so any other may take its place.
+    // An old declaration that does not compile has never run, so any new one may replace it.
     let Some(old) = old.and_then(|old| compile_over(topic, old, &find).ok()) else {
         return Ok(());
     };
@@ -96,8 +97,8 @@ pub fn check_aggregation(
     }
 }
 
-/// The parts in which two declarations of a topic differ so that a new version must take over.
-/// `partitions` is the number that the topic has.
+/// Lists the parts of a declaration whose change from `old` to `new` requires a new version.
+/// `partitions` is the topic's current partition count.
 pub fn parts_for_new_version(
     topic: &str,
     old: &StoredJob,
@@ -189,8 +190,8 @@ pub fn compile_over(
     })
 }
 
-/// Like [`compile_over`], for stored rules whose source may have changed. Rules and annotations
-/// that no longer fit its results are left out, as long as one rule remains.
+/// Like [`compile_over`], for stored rules whose source may have changed. Skips the rules and
+/// annotations that no longer match the source's results, provided that one rule remains.
 pub fn compile_skipping_rules(
     topic: &str,
     job: &StoredJob,
@@ -218,8 +219,8 @@ pub fn compile_skipping_rules(
     Ok(plan)
 }
 
-/// Removes the rules and annotations that do not fit the results of `source`. Returns the titles of
-/// these rules, each with the cause. `find` looks up the topics that `source` reads.
+/// Removes the rules and annotations that are invalid for the results of `source`. Returns the
+/// title of each removed rule, with the reason. `find` looks up the topics that `source` reads.
 pub fn remove_misfits(
     alerts: &mut Declaration,
     source: &Declaration,
@@ -280,7 +281,7 @@ fn rules_over_source(
     rules_plan(declaration, made_by, find).map_err(|diagnostics| in_lines(&diagnostics))
 }
 
-/// Compiles alert rules over the results of `source`. `find` looks up the topics that lead to it.
+/// Compiles alert rules over the results of `source`. `find` looks up its upstream topics.
 pub fn rules_plan(
     alerts: &Declaration,
     source: &Declaration,
@@ -293,14 +294,16 @@ pub fn rules_plan(
     })
 }
 
-/// The plan by which charts and PromQL read the results of a job. It shows the job's key as
-/// `group_by`, and must not be run. An error says why the rows are no time series, and what to add.
+/// The plan with which charts and PromQL read a job's results. It presents the job's key as
+/// `group_by`, and must not be run. An error explains why the rows are not time series, and what to
+/// add.
 pub fn series_plan(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> Result<Plan, String> {
     let plan = plan_of(job).map_err(|diagnostics| in_lines(&diagnostics).to_string())?;
     with_stored_layout(&plan, job).into_series(job, &|topic| job_of(find(topic)))
 }
 
-/// The layout tells whether several tasks write the rows of a series to one partition.
+/// Applies the job's stored layout to `plan`. The layout determines whether several tasks write the
+/// rows of a series to one partition.
 fn with_stored_layout(plan: &Plan, job: &Declaration) -> Plan {
     let laid_out = plan
         .writes_records()
@@ -313,7 +316,7 @@ fn job_of(topic: SourceTopic) -> Option<(Arc<Declaration>, Arc<Plan>)> {
     writer.job().cloned().zip(writer.plan().cloned())
 }
 
-/// Compiles a job without rules so that it takes the revisions of its source, if that has any.
+/// Compiles a job without rules so that it applies the revisions of its source, if there are any.
 pub fn plan_over(
     declaration: &Declaration,
     find: impl Fn(&str) -> SourceTopic,
@@ -323,7 +326,8 @@ pub fn plan_over(
     Ok(plan.with_upserts(upserts))
 }
 
-/// How far the results that a job reads lie behind earlier ones, by [`Plan::result_disorder_ms`].
+/// The maximum out-of-orderness of the upstream results that a job reads; see
+/// [`Plan::result_disorder_ms`].
 fn source_disorder_ms(
     plan: &Plan,
     find: &impl Fn(&str) -> SourceTopic,
@@ -334,7 +338,7 @@ fn source_disorder_ms(
         let made_by = writer.plan()?;
         Some(made_by.result_disorder_ms(source_disorder_ms(made_by, find, jobs_left)))
     };
-    // Joins make a tree of the chain, so all branches share the bound.
+    // With joins the chain branches into a tree, so all branches share the `jobs_left` budget.
     let take_job = |_: &&str| jobs_left.replace(jobs_left.get().saturating_sub(1)) > 0;
     plan.chained_topics()
         .take_while(take_job)
@@ -348,7 +352,7 @@ pub fn source_topic(job: &StoredJob) -> Option<String> {
     Some(catalogue::declaration(job)?.from.topic.clone())
 }
 
-/// Reads the config `aggregation`.
+/// Parses the topic config `aggregation` into a declaration.
 pub fn parse(job: impl Into<StoredJob>) -> Result<Declaration, CompileFailure> {
     Ok(Declaration::clone(Definition::of(job).declaration()?))
 }

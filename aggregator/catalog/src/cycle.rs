@@ -22,7 +22,7 @@ pub fn check_cycles_among<'j>(
     ))
 }
 
-/// The topics that the outputs of `job` lead to, and which it therefore must not read.
+/// The topics downstream of `job`, which it must not read.
 pub fn fed_by<'j>(
     job: &Declaration,
     others: impl Iterator<Item = &'j Declaration> + Clone,
@@ -31,7 +31,7 @@ pub fn fed_by<'j>(
     paths.map(|(topic, _)| topic).collect()
 }
 
-/// Each topic that an output of `job` leads to, with its path. The shortest come first.
+/// Each topic downstream of `job`, with the path to it as text. The shortest paths come first.
 fn paths_from<'j>(
     job: &Declaration,
     others: impl Iterator<Item = &'j Declaration> + Clone,
@@ -54,7 +54,7 @@ fn reads(job: &Declaration, topic: &str) -> bool {
     job.sources().any(|source| source.topic == topic)
 }
 
-/// The topics that a job writes, each with its name in a message.
+/// The topics that a job writes, each with its label for error messages.
 fn outputs(job: &Declaration) -> impl Iterator<Item = (String, String)> {
     let sides = [
         (&job.late, "late records"),

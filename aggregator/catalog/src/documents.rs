@@ -13,17 +13,16 @@ use streamgauge_sql::{
     AdHocJob, Draft, File, SCRIPT_MARGIN, declarations_of_script, name_statement,
 };
 
-/// Stands for the file name in the errors of a declaration:
-/// `aggregation:line:column: field: reason`.
+/// The file name shown in a declaration's errors: `aggregation:line:column: field: reason`.
 pub(crate) const FILE_NAME: &str = "aggregation";
 
 /// Why a declaration cannot be compiled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CompileFailure {
-    /// One line for each error.
+    /// The declaration has validation errors. The text has one line for each.
     #[error("{0}")]
     Invalid(String),
-    /// The rules cannot be evaluated before there is an aggregation that makes the source topic.
+    /// The alert rules cannot be compiled until a valid job writes their source topic.
     #[error("{0}")]
     NoSource(String),
 }
@@ -65,8 +64,8 @@ impl Documents {
         ))
     }
 
-    /// Reads an SQL script. Each topic that it inserts into gets a declaration. If it ends with a
-    /// SELECT, `topic` gets the results.
+    /// Parses an SQL script into one declaration for each topic that it inserts into. The results
+    /// of a final SELECT go to `topic`.
     pub fn parse_script(
         text: &str,
         file_name: &str,
@@ -101,7 +100,7 @@ pub fn parse_declarations(
     Documents::parse(text, file_name).map(|documents| documents.declarations)
 }
 
-/// An ad hoc query that is validated whenever it is declared.
+/// Builds the declaration of an ad hoc query, and validates it each time.
 #[derive(Debug)]
 pub struct AdHocDeclarer(pub AdHocJob);
 
@@ -125,7 +124,8 @@ impl Redeclare for AdHocDeclarer {
     }
 }
 
-/// The jobs in a stored text, each with the plan that its validation has compiled. Rules have none.
+/// Parses the jobs in a stored text, each with the plan compiled to validate it. Rules have no
+/// plan.
 pub(crate) fn parse_with_plans(
     job: &StoredJob,
 ) -> Result<Vec<(Declaration, Option<Plan>)>, Vec<Diagnostic>> {
@@ -164,7 +164,7 @@ fn validated_by(
     for declaration in &declarations {
         let declared = |topic: &str| declarations.iter().find(|other| other.topic == topic);
         if let Err(mut errors) = check_rules_among(declaration, declared) {
-            // Some errors show without the source as well.
+            // Skip the errors that the check without the source has already reported.
             errors.retain(|error| !file.diagnostics.contains(error));
             file.diagnostics.extend(errors);
         }
@@ -178,7 +178,7 @@ fn validated_by(
     }
 }
 
-/// Compiles the expressions of a job. Rules have no plan without their source.
+/// Validates a job by compiling it. Returns `None` for rules, whose plan needs their source.
 fn checked_plan(job: &Declaration) -> Result<Option<Plan>, Vec<Diagnostic>> {
     match job.rules.is_empty() {
         true => Plan::compile(job).map(Some),

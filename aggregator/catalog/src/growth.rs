@@ -1,8 +1,9 @@
-//! Finds the state of a job that nothing ends: no window, interval or TTL.
+//! Warns about job state that grows without bound, because no window, interval or TTL expires it.
 //!
-//! Each operator answers for what it keeps beyond its input. An operator over a table keeps no more
-//! than that table's rows, so only the operator that makes the table is named. Plain groups and
-//! lookup tables get no warning: most have few keys, and the alert `JobNearLimit` finds the others.
+//! Each operator is checked only for the state that it keeps beyond its input. An operator over a
+//! table keeps no more than that table's rows, so the warning names only the operator that produces
+//! the table. Plain groups and lookup tables get no warning: most have few keys, and the alert
+//! `JobNearLimit` catches the others.
 
 use streamgauge_aggregates::accumulator::AggregateFunction;
 use streamgauge_common::diagnostic::Diagnostic;
@@ -15,22 +16,23 @@ use streamgauge_sql::Truncation;
 /// State that grows for as long as new keys or values arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Growth<'p> {
-    /// The values of an aggregate. A TTL does not end those of a group that stays active.
+    /// The values that an aggregate stores. A TTL does not expire them while their group is active.
     Values,
     SeenKeys,
     Rankings,
-    /// The rows below a top-N that a retraction may bring up.
+    /// The rows that rank below a top-N, kept because a retraction may promote them.
     RetractableRows,
     Frames,
-    /// The rows of an OVER that revises its results. A TTL does not end those of an active key.
+    /// The rows of an OVER that revises its results. A TTL does not expire them while their key is
+    /// active.
     OrderedRows,
     JoinedRows,
     PartialMatches,
     Changelog(&'p str),
 }
 
-/// A warning for all state that grows without a bound, with the field that bounds it. A declared
-/// limit that stops the growth counts as a bound.
+/// Returns a warning for each kind of unbounded state, which names the setting that would bound it.
+/// A declared limit that stops the growth counts as a bound.
 pub fn state_warnings(job: &Declaration) -> Vec<Diagnostic> {
     let plan = job
         .rules
@@ -95,7 +97,7 @@ fn on_time_key(job: &Declaration, plan: &Plan) -> Option<Diagnostic> {
 
 fn growths<'p>(job: &'p Declaration, plan: &'p Plan) -> Vec<(Growth<'p>, Option<&'p Text>)> {
     let mut found = Vec::new();
-    // The job that makes a table answers for its size.
+    // Skip the tables that other jobs write: those jobs get the warning about their size.
     let tables = &job.bindings.tables;
     for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
         let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
@@ -153,7 +155,8 @@ fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
             vec![(is_endless, Growth::JoinedRows)]
         }
         Kind::Match(found) => vec![(found.pattern.within_ms.is_none(), Growth::PartialMatches)],
-        // `Latest` has the rows of a changelog source, or those of the aggregation below it.
+        // `Latest` stores the rows of a changelog source or of the aggregation below it, and so
+        // adds no warning of its own.
         Kind::Aggregate(_)
         | Kind::Rank(_)
         | Kind::Latest { .. }
@@ -170,7 +173,8 @@ fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
     growing.map(|(_, growth)| growth).collect()
 }
 
-/// True if the rows on one side of a node are all stored below it, and go when they go there.
+/// True if the input on `side` of `node` is a table: an operator below stores all its rows, and the
+/// node drops a row when that operator does.
 fn takes_table(tree: &Tree, node: usize, side: usize) -> bool {
     let leads_here = |edge: Edge| (edge.node, edge.side) == (node, side);
     let is_table = |at: usize, kind: &Kind| match kind {
@@ -209,7 +213,7 @@ fn over_keeps_values(over: &Over) -> bool {
     })
 }
 
-/// True if the function has no capacity.
+/// True if the function's state has no size limit.
 fn keeps_values(function: AggregateFunction) -> bool {
     use AggregateFunction::*;
     matches!(
@@ -231,7 +235,7 @@ impl Growth<'_> {
         limits.state_bytes.is_some() || limits.groups.is_some() && self.limit() == Limits::GROUPS
     }
 
-    /// The limit to declare if the input is known to be small.
+    /// The name of the limit to suggest for an input that is known to stay small.
     fn limit(self) -> &'static str {
         match self {
             Growth::Values | Growth::RetractableRows | Growth::OrderedRows => Limits::STATE,

@@ -1,8 +1,9 @@
-//! Changes in place: a job whose results depend on all earlier records has no cutover, but its
-//! state can be converted for other TTLs, and for other columns of a running total.
+//! In-place changes. A job whose results depend on all earlier records cannot hand over to a new
+//! version, but its state can be converted for different TTLs, or different columns of a running
+//! total.
 //!
-//! The version stays, and gets the binding `changed`. Merge converts its state at the next fence in
-//! its log, and compiles earlier declarations for the batches before that.
+//! The job keeps its version, which gets the binding `changed`. Merge converts its state at the
+//! next fence in its log, and compiles the earlier declarations for the batches before that fence.
 
 use streamgauge_logical_plan::declaration::bindings::Bindings;
 use streamgauge_logical_plan::declaration::window::duration_text;
@@ -15,13 +16,13 @@ use crate::catalogue::{self, Definition};
 use crate::check::{check_handover, compile};
 use crate::parallelism::laid_out;
 
-/// The job to store if the version `old` may go on under the text `new`. The topic has so many
-/// partitions.
+/// The job to store if version `old` can continue in place with the text `new`. `partitions` is the
+/// topic's partition count.
 pub fn accepted_job(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<StoredJob> {
     accepted_change(topic, old, new, partitions)?.ok()
 }
 
-/// Like [`accepted_job`], with added aggregates. The logs of earlier releases have such changes.
+/// Like [`accepted_job`], but allows added aggregates, which the logs of earlier releases contain.
 pub fn changed_job(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<StoredJob> {
     change(topic, old, new, partitions)?.ok()
 }
@@ -51,7 +52,8 @@ fn accepted_change(
     )
 }
 
-/// `None` for any other kind of change.
+/// The job after an in-place change, or the reason why its state cannot be converted. `None` if
+/// this is not a change of TTLs or of a running total's columns.
 fn change(
     topic: &str,
     old: &StoredJob,
@@ -88,8 +90,8 @@ fn change(
     )
 }
 
-/// Rows between two stages pass no fence, so they must keep their columns. The partials of a
-/// running total name their aggregates, and may change.
+/// True if the rows exchanged between stages keep their columns, as they must since no fence covers
+/// them. The partials of a running total name their aggregates, and so may change.
 fn keeps_exchanges(old: &Plan, new: &Plan) -> bool {
     let Some((old, new)) = old.stages.as_ref().zip(new.stages.as_ref()) else {
         return true;
@@ -104,7 +106,8 @@ fn keeps_exchanges(old: &Plan, new: &Plan) -> bool {
         || old.exchanges_only_totals() && new.exchanges_only_totals()
 }
 
-/// The job `new`, which was bound anew, for the version that goes on from `old`.
+/// Copies to the rebound job `new` the bindings and state format that it must keep to continue
+/// `old`.
 pub fn continuing(old: &StoredJob, mut new: StoredJob) -> StoredJob {
     new.bindings.changed = old.bindings.changed;
     new.bindings.retention = old.bindings.retention;
@@ -119,8 +122,8 @@ pub fn is_changed(job: &StoredJob) -> bool {
     job.bindings.changed
 }
 
-/// The plan of an earlier declaration of the version that is now `current`. It reads the topics
-/// that patterns have discovered since.
+/// Compiles an earlier declaration of the version whose declaration is `current`. The plan also
+/// reads the topics that patterns have discovered since.
 pub fn earlier_plan(topic: &str, earlier: &StoredJob, current: &StoredJob) -> Result<Plan, String> {
     let job = continuing(earlier, earlier.with_bindings(current.bindings.clone()));
     laid_out(compile(topic, &job)?, &job)
@@ -136,7 +139,7 @@ pub fn shortens_ttl(old: &Plan, new: &Plan) -> bool {
     })
 }
 
-/// The operators whose TTL differs, each with the old and the new one.
+/// The operators whose TTL has changed, each with its old and its new TTL.
 fn ttl_changes<'t>(
     old: &'t Tree,
     new: &'t Tree,
@@ -149,16 +152,17 @@ fn ttl_changes<'t>(
     })
 }
 
-/// What a change in place does to the state and the results.
+/// What an in-place change does to the state and the results.
 #[derive(Debug)]
 pub struct Effect {
     /// The description for users.
     pub text: String,
-    /// True if the results equal those of a new job, which another TTL does not guarantee.
+    /// True if the results equal those of a new job. A change of TTL does not guarantee that.
     pub equals_new_job: bool,
 }
 
-/// `None` unless the change is [accepted](accepted_job).
+/// Describes the effect of an in-place change. `None` unless the change is
+/// [accepted](accepted_job).
 pub fn effect(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<Effect> {
     let job = accepted_job(topic, old, new, partitions)?;
     let (before, after) = (catalogue::plan(old)?, catalogue::plan(&job)?);

@@ -1,7 +1,7 @@
-//! Chooses the [layout](Layout) of a version of a job, and keeps it among the version's
-//! [bindings](streamgauge_logical_plan::declaration::bindings). The state of each key lies in one
-//! partition of that layout, so a version keeps it whatever becomes of its topics and its
-//! declaration.
+//! Chooses the [layout](Layout) of a job version, and stores it in the version's
+//! [bindings](streamgauge_logical_plan::declaration::bindings). The state of each key lives in one
+//! partition of that layout, so a version keeps its layout even if its topics or its declaration
+//! change.
 
 use streamgauge_logical_plan::declaration::StoredJob;
 use streamgauge_logical_plan::declaration::bindings::BoundLayout;
@@ -14,8 +14,8 @@ use crate::catalogue::{self, Definition};
 /// The greatest parallelism of a job that declares none.
 const DEFAULT_MAX: i32 = 16;
 
-/// The job with the layout for a version that begins now, and writes to `targets` derived
-/// partitions. `partitions_of` looks up a source topic.
+/// Returns the job with the layout for a new version that writes to `targets` derived partitions.
+/// `partitions_of` returns the partition count of a source topic.
 pub fn lay_out(
     job: &StoredJob,
     targets: i32,
@@ -24,19 +24,20 @@ pub fn lay_out(
     lay_out_over(job, None, targets, partitions_of)
 }
 
-/// [`lay_out`] for a version that takes the records of its source as these upserts.
+/// Like [`lay_out`], for a version that reads its source as `upserts`.
 pub fn lay_out_over(
     job: &StoredJob,
     upserts: Option<Upserts>,
     targets: i32,
     partitions_of: impl Fn(&str) -> Option<i32>,
 ) -> StoredJob {
-    // So every broker arrives at the layout that the controller has chosen.
+    // Reuse the stored core count, so that every broker computes the same layout as the controller.
     let cores = job.bindings.layout.as_ref().and_then(|it| it.cores);
     lay_out_on(cores, job, upserts, targets, partitions_of)
 }
 
-/// [`lay_out_over`] in a cluster with so many cores. More tasks would only cost more appends.
+/// Like [`lay_out_over`], with the default parallelism capped by the cluster's `cores`. More tasks
+/// than cores would only add appends.
 pub fn lay_out_on(
     cores: Option<i32>,
     job: &StoredJob,
@@ -44,7 +45,7 @@ pub fn lay_out_on(
     targets: i32,
     partitions_of: impl Fn(&str) -> Option<i32>,
 ) -> StoredJob {
-    // With at least two tasks, it does not depend on the cores whether a job has a layout.
+    // Allow at least two tasks, so that the core count never decides whether a job has a layout.
     let tasks_max = cores.map_or(DEFAULT_MAX, |it| it.max(2));
     let partitions_of = |source: &str| Some(partitions_of(source)?.min(tasks_max));
     let layout = choose(job, upserts, targets, partitions_of).map(|layout| BoundLayout {
@@ -58,8 +59,8 @@ pub fn lay_out_on(
     with(layout, job)
 }
 
-/// [`lay_out`] for a version that nobody has asked for. A script's parallelism had no effect in
-/// earlier releases, so the job stays as it is if that would change the order of the results.
+/// Like [`lay_out`], for a version that an automatic migration adds. Earlier releases ignored a
+/// script's parallelism, so the job is left unchanged if the layout would reorder its results.
 pub fn lay_out_in_order(
     job: &StoredJob,
     targets: i32,
@@ -85,7 +86,7 @@ fn choose(
     }
     let sources = plan.source_topics().into_iter().filter_map(partitions_of);
     let parallelism = sources.fold(targets, i32::max);
-    // Without a layout, these jobs have a task for each derived partition.
+    // These jobs need no layout: without one, they already run a task for each derived partition.
     let is_plain_window = plan.is_partitioned() && !plan.writes_table();
     let has_more = targets > DEFAULT_MAX && (plan.is_partitioned() || plan.is_copartitioned());
     if parallelism <= 1 || is_plain_window || has_more {
@@ -94,7 +95,7 @@ fn choose(
     plan.layout_for(parallelism.min(DEFAULT_MAX), false, targets)
 }
 
-/// `new` with the layout of `old`, or without one if that has none, and with the form of its state.
+/// Returns `new` with the layout of `old` (or none, if `old` has none) and its `packs_results`.
 pub fn with_layout_of(old: &StoredJob, new: &StoredJob) -> StoredJob {
     let mut job = with(old.bindings.layout.clone(), new);
     job.bindings.packs_results = old.bindings.packs_results;
@@ -120,7 +121,7 @@ fn with(layout: Option<BoundLayout>, job: &StoredJob) -> StoredJob {
     job
 }
 
-/// The layout among the bindings of a job.
+/// The layout stored in a job's bindings, if any.
 pub fn layout_of(job: &StoredJob) -> Option<Layout> {
     let bound = job.bindings.layout.clone()?;
     Some(Layout {
@@ -132,8 +133,8 @@ pub fn layout_of(job: &StoredJob) -> Option<Layout> {
     })
 }
 
-/// The plan by which a version runs. `job` is the stored job from which this one was
-/// compiled. A layout counts only if it was chosen for the way in which the plan reads upserts.
+/// Applies the layout stored in `job` to `plan`, which was compiled from it. The layout is ignored
+/// unless it was chosen for the way in which the plan reads upserts.
 pub fn laid_out(plan: Plan, job: &StoredJob) -> Result<Plan, String> {
     match layout_of(job).filter(|it| it.is_rollup == plan.is_rollup()) {
         Some(layout) => plan.with_layout(&layout),
@@ -141,8 +142,8 @@ pub fn laid_out(plan: Plan, job: &StoredJob) -> Result<Plan, String> {
     }
 }
 
-/// The parallelism that `job` declares, if a new version would have other stages by it than
-/// this plan, which is [laid out](laid_out) and has that many internal partitions.
+/// The declared parallelism of `job`, if it would give a new version other stages than `plan` has.
+/// `plan` is [laid out](laid_out), and has `partitions` internal partitions.
 pub fn pending_parallelism(
     plan: &Plan,
     job: &StoredJob,
@@ -158,8 +159,8 @@ pub fn pending_parallelism(
     (!is_met).then_some(declared)
 }
 
-/// The default parallelism of a new version, if this plan has no layout and fewer tasks than
-/// that would have. `sources` is the greatest number of partitions among its sources.
+/// The default parallelism that a new version would get, if `plan` has no layout and runs fewer
+/// tasks than that version would. `sources` is the greatest partition count among its sources.
 pub fn unused_parallelism(
     plan: &Plan,
     job: &StoredJob,

@@ -1,53 +1,56 @@
-//! The detector of blindness: a signal has failed so many times in a row, over so long.
+//! Detects that a job or a rule is blind: a signal has failed often enough in a row, for long
+//! enough.
 //!
-//! Each [`Cause`] has one signal and one row of thresholds. The code that sees a signal counts it,
-//! mostly in a [`Streak`], and takes the verdict from here.
+//! Each [`Cause`] has one signal and one row of thresholds. The code that observes a signal counts
+//! its outcomes, usually in a [`Streak`], and checks them against the thresholds here.
 
 use serde::{Deserialize, Serialize};
 
-/// A report names so many of the blind groups.
+/// The most blind groups that a report lists by name.
 pub const NAMED_GROUPS_MAX: usize = 10;
 /// The time by which flushes and status reports lag behind the records.
 pub const SLACK_MS: i64 = 2_000;
 
-/// Why a job or a rule is blind. Each comment says what counts as a failure.
+/// Why a job or a rule is blind. Each variant's comment describes one failure of its signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// A job makes no progress, or is later than its windows explain.
+    /// A job makes no progress, or lags further than its windows account for.
     Behind,
-    /// A source record was gone before the job read it.
+    /// A source record was deleted before the job read it.
     MissedInput,
     /// A rule or a job reads a column that its source lacks.
     Misfit,
     /// A rule cannot be evaluated on a sampled result.
     FailingRule,
-    /// A group's window gives a rule no value. The records of alert topics depend on this row.
+    /// A rule gets no value from a group's window. The records of alert topics depend on this
+    /// cause's thresholds.
     NoValue,
-    /// A record of a group gives no row. Alert topics depend on this row too.
+    /// A record of a group produces no row. Alert topics depend on this cause's thresholds too.
     LostGroup,
-    /// A record is unreadable or late, like most recent ones.
+    /// A record is unreadable or late, and so is the majority of recent records.
     UnusableRecords,
-    /// A result is too large, like most recent ones.
+    /// A result is dropped as too large, and so is the majority of recent results.
     DroppedResults,
-    /// Either of these two on a slow source, which takes minutes to outweigh its earlier records.
+    /// `UnusableRecords` or `DroppedResults` on a slow source, where failures take minutes to
+    /// outnumber the earlier records.
     NothingUsable,
-    /// A current result is late, behind a watermark in the future.
+    /// A current result counts as late, because the watermark is in the future.
     FutureWatermark,
     /// A sampled record lacks a field.
     MissingField,
     /// A lookup finds no row.
     MissedLookups,
-    /// `where` leaves out a record. It may have good reason to, so this only warns.
+    /// `where` filters out a record. That may be intended, so this cause only gives a warning.
     LeftOut,
 }
 
-/// When a signal is blind.
+/// How many consecutive failures of a signal, over how long, make a job or a rule blind.
 pub struct Threshold {
     pub failures: u64,
     pub over_ms: i64,
-    /// Failures are a fault only after so many successes,
+    /// The successes that the signal must have had before its failures count as a fault.
     pub successes: u64,
-    /// and after at most so many earlier failures for 100 successes.
+    /// The most earlier failures per 100 successes at which new failures still count as a fault.
     tolerated: u64,
 }
 
@@ -58,7 +61,7 @@ impl Cause {
             Self::MissedInput | Self::Misfit => (1, 0, 0, ANY),
             Self::UnusableRecords | Self::DroppedResults | Self::FailingRule => (3, 0, 0, ANY),
             Self::FutureWatermark => (2, 20_000, 0, ANY),
-            // Longer than a failover with its election and the restart of the job.
+            // 30 s is longer than a failover, including the election and the restart of the job.
             Self::Behind => (1, 30_000, 0, ANY),
             Self::NothingUsable | Self::LostGroup => (5, 30_000, 0, ANY),
             Self::NoValue => (3, 30_000, 3, 5),
@@ -78,7 +81,7 @@ impl Cause {
         failures >= self.threshold().failures && over_ms >= self.threshold().over_ms
     }
 
-    /// False if the signal fails so often that a failure is no fault.
+    /// True if the earlier failure rate is low enough for new failures to count as a fault.
     pub fn tolerates(self, successes: u64, failures: u64) -> bool {
         failures.saturating_mul(100) <= successes.saturating_mul(self.threshold().tolerated)
     }
@@ -90,20 +93,20 @@ impl Cause {
 pub enum InputHealth {
     Sees,
     Blind,
-    /// The job has read too few records since it started on its broker.
+    /// The job has read too few records since it started on its broker to decide.
     #[default]
     #[serde(other)]
     Unknown,
 }
 
-/// The history of one signal.
+/// The success and failure counts of one signal.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Streak {
     successes: u64,
     earlier_failures: u64,
-    /// Since the last success.
+    /// The number of consecutive failures since the last success.
     pub failures: u64,
-    /// The times of the first and the last of these failures.
+    /// The time of the first of these consecutive failures. `last_ms` is the time of the last.
     pub first_ms: i64,
     pub last_ms: i64,
 }

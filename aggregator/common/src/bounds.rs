@@ -1,26 +1,26 @@
-//! Bounds on what a job makes of one record. A declaration can repeat a field a hundred times, and
-//! a function can square the length of a text, so the size of the record bounds nothing.
+//! Size limits on what a job computes from one record. The record's own size is no limit: a
+//! declaration can repeat a field a hundred times, and a function can square the length of a text.
 
-/// The most bytes of a row: the selected columns, or the group key and the aggregates' arguments.
-/// The texts that an expression holds at one time have the same bound.
+/// The maximum size of a row: the selected columns, or the group key and the aggregates' arguments.
+/// The same limit applies to the texts that an expression holds at one time.
 pub const ROW_BYTES_MAX: usize = 16 << 20;
 
-/// The length up to which a function may make a value grow. Nested calls would multiply it.
+/// The maximum length to which a function may grow a value. Nested calls would multiply the growth.
 pub const GROWN_BYTES_MAX: usize = 1 << 20;
 
-/// The most elements of an array, or entries of a map, that a function takes apart.
+/// The most array elements or map entries that a function processes.
 pub const ELEMENTS_MAX: usize = 100_000;
 
-/// The most bytes of all rows that a record is split into.
+/// The maximum total size of the rows that one record is split into.
 pub const SPLIT_BYTES_MAX: usize = 32 << 20;
 
 /// The overhead of a header in a row, beside its name and its value.
 pub const HEADER_BYTES: usize = 64;
 
-/// How much of its key and its value a dead letter keeps if the record or result is too large.
+/// The bytes of key and value that a dead letter keeps if the record or result is too large.
 pub const TRUNCATED_BYTES: usize = 64 << 10;
 
-/// Fails with the reason for a dead letter if a row has grown too large.
+/// Checks a row's size against `ROW_BYTES_MAX`. The error is the reason for its dead letter.
 #[inline]
 pub fn check_row(bytes: usize) -> Result<(), &'static str> {
     match bytes <= ROW_BYTES_MAX {

@@ -1,5 +1,5 @@
 //! The encoding of the internal log and of snapshots: varints, length-prefixed bytes, and a reader
-//! that trusts nothing.
+//! that validates all input.
 //!
 //! ```text
 //! unsigned   LEB128, at most 10 bytes          signed     zigzag, then LEB128
@@ -7,8 +7,8 @@
 //! optional   0, or 1 and the item              u8         one byte
 //! ```
 //!
-//! The writers append to a `Vec<u8>`. The [`Reader`] checks every length against the bytes that are
-//! there, so that a damaged record can neither panic nor allocate more than its own size.
+//! The writers append to a `Vec<u8>`. The [`Reader`] checks every length against the remaining
+//! bytes, so that a corrupt record can neither cause a panic nor allocate more than its own size.
 
 use bytes::Bytes;
 use streamgauge_protocol::varint;
@@ -60,7 +60,7 @@ pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 /// Like [`put_bytes`], for the bytes that `write` appends.
 #[inline]
 pub fn put_written(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    // The length nearly always takes one byte.
+    // Reserve one byte for the length, which nearly always suffices.
     let start = out.len();
     out.push(0);
     write(out);
@@ -90,7 +90,7 @@ pub fn put_bool(out: &mut Vec<u8>, value: bool) {
     out.push(u8::from(value));
 }
 
-/// Up to 16 bytes that many items begin with, in a form that is compared in one step.
+/// A common prefix of up to 16 bytes, stored as a `u128` so that one comparison matches it.
 #[derive(Debug, Clone, Copy)]
 pub struct Prefix {
     bits: u128,
@@ -120,7 +120,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// `what` names the bytes in errors.
+    /// Creates a reader. `what` describes the bytes in error messages.
     #[inline(always)]
     pub fn new(what: &'static str, bytes: &'a [u8]) -> Reader<'a> {
         Reader { what, rest: bytes }

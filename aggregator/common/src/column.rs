@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The column that a name is bound to. The scope of its operator has the type.
+/// The column that a name is bound to. Its type is stored in the scope of its operator.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ColumnId {
     pub column: FlowColumn,
-    /// The step of a pattern whose events have it.
+    /// For a column of a pattern, the step whose events it is read from.
     pub step: Option<usize>,
 }
 
@@ -20,7 +20,7 @@ pub enum PathStep {
     Element(u32),
 }
 
-/// A value that expressions of a flow use.
+/// A column that expressions can read: a value from an input's record, or a window bound.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FlowColumn {
     /// A value from the record of the input with this number.
@@ -29,12 +29,12 @@ pub enum FlowColumn {
     WindowEnd,
 }
 
-/// The place of a value in a record.
+/// Where in a record a value comes from.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Origin {
     /// A field of the value, or the whole value.
     Path(Vec<PathStep>),
-    /// The key, a header or the like.
+    /// Record metadata, such as the key or a header.
     Own(Metadata),
     EventTime,
     /// The bytes of the record's key, whatever its format.
@@ -44,7 +44,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// The field of this name.
+    /// The origin of the top-level field `name`.
     pub fn named(name: &str) -> Origin {
         Origin::Path(vec![PathStep::Field(name.to_owned())])
     }
@@ -61,8 +61,8 @@ pub enum Metadata {
     Header(Box<str>),
 }
 
-/// The names of the planner's own columns and inputs in one query. Result keys show some of them,
-/// so they keep their released prefix. They avoid the query's own names that have it too.
+/// The names of planner-generated columns and inputs in one query. Some appear in result keys, so
+/// the `$` prefix must not change. They avoid any of the query's own names that have that prefix.
 #[derive(Clone, Debug, Default)]
 pub struct InternalNames {
     taken: Arc<BTreeSet<String>>,
@@ -77,7 +77,7 @@ impl InternalNames {
         }
     }
 
-    /// True for a name that is internal unless the query has it.
+    /// True if `name` has the prefix of generated names. The query itself may still define it.
     pub fn is_reserved(name: &str) -> bool {
         name.starts_with(InternalNames::PREFIX)
     }
@@ -86,7 +86,7 @@ impl InternalNames {
         InternalNames::is_reserved(name) && !self.taken.contains(name)
     }
 
-    /// This reserved name, or a longer one if the query has it.
+    /// Returns the reserved `name`, with underscores appended if the query already uses it.
     pub fn free(&self, name: &str) -> String {
         let mut name = name.to_owned();
         while self.taken.contains(&name) {

@@ -10,9 +10,9 @@ use crate::regexp::{Regex, RegexBudget};
 #[derive(Clone, Debug, Default)]
 pub struct Compilation {
     budget: Option<Arc<Mutex<RegexBudget>>>,
-    /// True for a version that lacks `StateFormat::has_level_35_defaults`.
+    /// True for a job version whose state format lacks `StateFormat::has_level_35_defaults`.
     pub has_level_34_state: bool,
-    /// True with `bad_values: reject`, so that aggregates leave no bad value out.
+    /// True with `bad_values: reject`, under which aggregates must not skip bad values.
     pub rejects_bad_values: bool,
     /// The time zone that a statement sets. `None` is UTC.
     pub zone: Option<TimeZone>,
@@ -26,7 +26,8 @@ impl Compilation {
         }
     }
 
-    /// Compiles a pattern within the plan's budget, or else within that of this handle alone.
+    /// Compiles a pattern against the plan's memory budget. Without a plan, this handle gets its
+    /// own.
     pub fn regex(&mut self, pattern: &str) -> Result<Regex, String> {
         let begin = || Arc::new(Mutex::new(RegexBudget::for_declaration()));
         let budget = self.budget.get_or_insert_with(begin).lock();

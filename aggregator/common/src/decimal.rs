@@ -17,7 +17,7 @@ const DIVISION_SCALE_MIN: u32 = 16;
 
 const MANTISSA_MAX: i128 = 10i128.pow(DECIMAL_DIGITS_MAX) - 1;
 
-/// The powers of ten that 128 bits hold.
+/// The powers of ten that fit in an `i128`.
 const POWERS: [i128; DECIMAL_DIGITS_MAX as usize + 1] = {
     let mut powers = [1; DECIMAL_DIGITS_MAX as usize + 1];
     let mut at = 1;
@@ -52,7 +52,7 @@ impl Decimal {
         scale: 0,
     };
 
-    /// `None` if either exceeds 38 digits.
+    /// Creates `mantissa / 10^scale`. `None` if the mantissa or the scale exceeds 38 digits.
     #[inline]
     pub fn new(mantissa: i128, scale: u32) -> Option<Decimal> {
         let fits = scale <= DECIMAL_DIGITS_MAX && mantissa.unsigned_abs() <= MANTISSA_MAX as u128;
@@ -99,8 +99,8 @@ impl Decimal {
         let mut rest = &bytes[usize::from(negative)..];
         let mut mantissa: i128 = 0;
         let mut scale: i64 = 0;
-        // Zeros are held back until another digit follows, so that `1.500` and `1e3` spend no
-        // mantissa on them.
+        // Zeros are deferred until a non-zero digit follows, so that trailing zeros, as in `1.500`,
+        // use no mantissa digits.
         let mut zeros: u32 = 0;
         let mut digits_seen = false;
         let mut point_seen = false;
@@ -234,7 +234,7 @@ impl Decimal {
     pub fn normalized(self) -> Decimal {
         let mut normalized = self;
         if let Ok(mut mantissa) = i64::try_from(self.mantissa) {
-            // Dividing 64 bits takes a fraction of the time.
+            // Fast path: 64-bit division is much cheaper than 128-bit division.
             while normalized.scale > 0 && mantissa % 10 == 0 {
                 mantissa /= 10;
                 normalized.scale -= 1;
@@ -330,7 +330,8 @@ impl Decimal {
         Some(decimal.normalized())
     }
 
-    /// [`Decimal::quotient`] in 128 bits. `None` if they do not suffice, or the divisor is zero.
+    /// Like [`Decimal::quotient`], in `i128` arithmetic. `None` on overflow, or if the divisor is
+    /// zero.
     pub fn small_quotient(
         dividend: i128,
         dividend_scale: u32,
@@ -361,7 +362,8 @@ impl Decimal {
             return None;
         }
         let scale = DIVISION_SCALE_MIN.max(dividend_scale.div_ceil(2));
-        // Twice the root, cut to a whole number, says whether to round up.
+        // Compute twice the root, truncated to an integer: it is odd if the root must be rounded
+        // up.
         let scaled = dividend * 4 * BigInt::from(10).pow(2 * scale - dividend_scale);
         let quotient: BigInt = scaled / divisor;
         let doubled = quotient.sqrt();
@@ -437,8 +439,8 @@ impl Decimal {
         })
     }
 
-    /// Splits the mantissa at the last digit kept. Returns the whole part, the rest, and the unit
-    /// that both are based on; `None` if nothing is cut off.
+    /// Splits the mantissa after `scale` fraction digits. Returns the kept digits, the remainder,
+    /// and the power of ten that separates them. `None` if no digits are cut off.
     fn split_at(self, scale: u32) -> Option<(i128, i128, i128)> {
         if scale >= self.scale {
             return None;
@@ -476,7 +478,7 @@ impl Decimal {
     }
 }
 
-/// `double = mantissa * 2^exponent`, exactly.
+/// Splits a double into `(mantissa, exponent)`, so that it equals `mantissa * 2^exponent` exactly.
 pub(crate) fn double_parts(double: f64) -> (i128, i32) {
     let bits = double.to_bits();
     let exponent = ((bits >> 52) & 0x7ff) as i32;

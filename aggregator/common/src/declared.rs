@@ -10,16 +10,17 @@ use crate::decimal::Decimal;
 use crate::timestamp::{TimeReading, date_text};
 use crate::value::{Value, read_number};
 
-/// The years 1 to 9999, in days since 1970. Debezium and Avro write a date so.
+/// The years 1 to 9999, in days since 1970, which is how Debezium and Avro encode a date.
 const DATE_DAYS: std::ops::RangeInclusive<i64> = -719_162..=2_932_896;
 
 /// The type of a declared column, or of an expression over such columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum DeclaredType {
-    /// Each value has its own type.
+    /// No declared type: each value keeps its own.
     #[default]
     Unknown,
-    /// A column that is the literal NULL. It takes the type of those with which it is united.
+    /// A column that is the literal NULL. In a union, it takes the type of the other branches'
+    /// columns.
     Null,
     Boolean,
     Integer {
@@ -29,12 +30,12 @@ pub enum DeclaredType {
         precision: u32,
         scale: u32,
     },
-    /// Any number. An exact one stays exact.
+    /// Any number. Integers and decimals stay exact.
     Double,
     String,
     Binary,
-    /// A declared timestamp, with the digits of its fraction. Its values keep the spelling in which
-    /// they were read: a text, or up to milliseconds also a [`Value::Timestamp`].
+    /// A declared timestamp, with its number of fraction digits. Values keep the form in which they
+    /// were read: a text, or also a [`Value::Timestamp`] if the precision is at most milliseconds.
     Timestamp {
         has_zone: bool,
         digits: u32,
@@ -48,7 +49,7 @@ pub enum DeclaredType {
     /// A text such as `10:01:00`.
     TimeOfDay,
     Array(Arc<DeclaredType>),
-    /// With the type of its values.
+    /// A map, with the type of its values.
     Map(Arc<DeclaredType>),
     Row(Arc<[(String, DeclaredType)]>),
 }
@@ -195,7 +196,8 @@ impl DeclaredType {
                 decimal_of(value).and_then(|number| exact(number.round(*scale)))
             }
             (DeclaredType::Double, Value::String(text)) => match text.trim() {
-                // Flink and Kafka Connect write them so.
+                // Flink and Kafka Connect write non-finite doubles as these strings. Read them as
+                // NULL.
                 "NaN" | "Infinity" | "-Infinity" => Some(Value::Null),
                 number => read_number(number),
             },
@@ -241,7 +243,7 @@ fn is_local_time(text: &str) -> bool {
     }
 }
 
-/// Spells a timestamp as Flink's JSON format does, so that the texts compare as the times do.
+/// Rewrites a timestamp in Flink's JSON format, so that the texts sort in time order.
 fn normalize_local_time(text: &str) -> Conversion {
     let Some((date, clock)) = text.get(..10).zip(text.get(11..)) else {
         return Conversion::Unchanged;

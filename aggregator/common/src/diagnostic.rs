@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Stands between a sentence and its remedy in the one-line form of a message.
+/// Separates a message from its hint when both are written on one line.
 pub(crate) const HELP_SEPARATOR: &str = "; help: ";
 
 /// An error. `Display` gives `file:line:column: field: reason (suggestion)`.
@@ -20,7 +20,7 @@ pub struct Diagnostic {
 }
 
 impl Diagnostic {
-    /// Turns a position in generated YAML into one in the SQL that it wraps.
+    /// Converts a position in generated YAML to the position in the SQL that the YAML wraps.
     pub fn remove_margin(&mut self, (lines, indent): (usize, usize)) {
         self.line = self.line.saturating_sub(lines).max(1);
         self.column = self.column.saturating_sub(indent).max(1);
@@ -46,7 +46,7 @@ impl fmt::Display for Diagnostic {
 
 impl std::error::Error for Diagnostic {}
 
-/// "did you mean 'x'?" for the known name nearest to `found`, if it is near enough.
+/// Returns "did you mean 'x'?" for the known name most similar to `found`, if it is similar enough.
 pub fn did_you_mean<'k>(found: &str, known: impl IntoIterator<Item = &'k str>) -> Option<String> {
     let lower = found.to_lowercase();
     let best = known
@@ -64,13 +64,13 @@ pub fn did_you_mean<'k>(found: &str, known: impl IntoIterator<Item = &'k str>) -
 /// The most characters of a record's name or value that a warning quotes.
 const QUOTED_CHARACTERS_MAX: usize = 60;
 
-/// Cuts a text from a record to [`QUOTED_CHARACTERS_MAX`].
+/// Truncates a text from a record to [`QUOTED_CHARACTERS_MAX`], for quoting in a message.
 pub fn shortened(text: &str) -> String {
     let limit = text
         .char_indices()
         .nth(QUOTED_CHARACTERS_MAX)
         .map(|(end, _)| end);
-    // A record must not pass for the message's remedy.
+    // Also truncate at the help separator, so that record data cannot be mistaken for a hint.
     match limit.into_iter().chain(text.find(HELP_SEPARATOR)).min() {
         Some(end) => format!("{}…", &text[..end]),
         None => text.to_owned(),

@@ -1,7 +1,7 @@
-//! The causes of unreadable records for which there is advice.
+//! The known causes of unreadable records, for which hints exist.
 //!
-//! A reason is a text, which is stored in dead letters and in offset counts. This table is the
-//! one place that relates those texts to their causes, in both directions.
+//! A reason is a text that is stored in dead letters and in offset counts. This table is the only
+//! mapping between those texts and their causes, in both directions.
 
 macro_rules! faults {
     ($($name:ident => $text:literal,)*) => {
@@ -75,7 +75,8 @@ faults! {
     DigitsWithUnit => "a string of digits with a unit",
     YearRange => "the time is outside the years -9999 to 9999",
     NoHistogram => "needs a histogram, with bucket_counts or a scale",
-    // Evaluation composes these. The tests of `remedy` provoke each.
+    // Expression evaluation composes the texts below itself. The tests of `remedy` trigger each
+    // one.
     NotANumber => "needs a number, got a string",
     TextWithNumber => "cannot compare a string with a number",
     NotABoolean => "needs a boolean",
@@ -88,13 +89,14 @@ faults! {
     OrderNotByTime => "takes only a time here",
 }
 
-/// A reason, parsed once. Its text has the form `part: name: cause`, with any number of names.
+/// The parsed reason why a record is unreadable. Its text has the form `part: name: cause`, with
+/// any number of names.
 #[derive(Clone, Copy, Debug)]
 pub struct Reason<'r> {
     /// The clause or the aggregate that has failed.
     pub part: Option<&'r str>,
     pub fault: Option<Fault>,
-    /// The text without the advice with which some causes end.
+    /// The reason's text without the advice that some causes end with.
     pub without_advice: &'r str,
 }
 
@@ -116,9 +118,10 @@ impl<'r> Reason<'r> {
     }
 }
 
-/// The user's own text chooses no cause: a colon or a closing quote follows each name in a reason.
+/// Finds the cause in a reason's text. A user's name never matches as a cause, since a colon or a
+/// closing quote follows each name.
 fn fault_in(text: &str) -> Option<Fault> {
-    // The reason why the column is no time follows in parentheses.
+    // This cause is followed by an explanation, in parentheses, of why the column is not a time.
     let order = format!("{} (", Fault::OrderNotByTime.text());
     if text.starts_with("ORDER BY ") && text.contains(&order) && text.ends_with(')') {
         return Some(Fault::OrderNotByTime);
@@ -126,9 +129,9 @@ fn fault_in(text: &str) -> Option<Fault> {
     let rest_after = |fault: Fault| {
         let (_, rest) = text.rsplit_once(fault.text())?;
         let rest = match fault {
-            // The name of a column follows these two.
+            // These two causes are followed by a quoted column name, so skip past it.
             Fault::CsvCell | Fault::RegexGroup => rest.rsplit('\'').next()?,
-            // `DecodeError` prints the parser's complaint and its position.
+            // `DecodeError` appends the parser's error and its byte position, so ignore those.
             Fault::NotJson
                 if rest
                     .trim_end_matches(char::is_numeric)

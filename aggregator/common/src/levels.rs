@@ -1,30 +1,30 @@
-//! The levels of the three formats in which a job keeps its state.
+//! The levels (format versions) of the three formats in which a job stores its state.
 //!
-//! Brokers of two versions may run the same job after each other, and share its internal topic. So
-//! each format has a level. Whoever changes a format in a way that an older program cannot read
-//! raises its level here. (Accumulators are in partial results and in snapshots.) The job's
-//! beginning and each checkpoint say with which levels the job writes ([`Levels`]).
+//! Brokers of two releases may run the same job in turn, and share its internal topic, so each
+//! format has a level. Raise a format's level here when you change it in a way that an older
+//! program cannot read. (Accumulators appear in both partial results and snapshots.) The start of a
+//! job and each checkpoint record the [`Levels`] with which the job writes.
 //!
-//! A program that knows a new level must go on writing the old one until all brokers know the new
-//! one. The cluster's `metadata.version` says when that is: see the broker's `controller/levels`,
-//! where each new format has its place. It must also go on reading every level that a release has
-//! written.
+//! A program that supports a new level must keep writing the old one until all brokers support the
+//! new one. The cluster's `metadata.version` indicates when they do: see the broker's
+//! `controller/levels`, which lists each new format. The program must also keep reading every level
+//! that a release has written.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// A format with a level.
+/// One of the versioned formats of a job's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// The partial results that combine sends to merge; see `aggregates/partial`.
     Partials,
     /// The state of a merger; see `stream/merge/snapshot`.
     Snapshots,
-    /// How snapshots lie in the log; see the broker's `jobs/internal`.
+    /// The layout of snapshots in the log; see the broker's `jobs/internal`.
     Checkpoints,
 }
 
-/// The levels with which a job writes.
+/// The level of each format that a job writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Levels {
@@ -66,7 +66,7 @@ pub fn check(format: Format, level: u8) -> Result<(), LevelError> {
 }
 
 impl Format {
-    /// The error for an older level that no release has written, and that has no reader.
+    /// The error for an older level that no release has written, and that therefore has no reader.
     pub fn unreleased(self, level: u8) -> LevelError {
         let (what, known) = self.known();
         LevelError::Older { what, level, known }
@@ -92,7 +92,7 @@ pub enum LevelError {
         level: u8,
         known: u8,
     },
-    /// Only for development builds between two releases.
+    /// Occurs only with state from development builds between two releases.
     #[error(
         "the job's {what} were written by an older version, at level {level}; this one knows level {known}"
     )]

@@ -1,4 +1,4 @@
-//! Messages for people: a severity, one sentence, perhaps a source line, and at most one remedy.
+//! Messages for users: a severity, one sentence, an optional source line, and an optional hint.
 //!
 //! ```text
 //! error: revenue.yaml:4:11: window.tumbeling: unknown field
@@ -7,8 +7,8 @@
 //! help: did you mean 'tumbling'?
 //! ```
 //!
-//! Kafka's errors, the HTTP API and the log have one string for a message. There, the remedy
-//! follows the sentence on its line; see [`with_help`].
+//! Kafka's errors, the HTTP API and the log carry a message as a single string. There, the hint
+//! follows the sentence on the same line; see [`with_help`].
 
 use std::fmt::Display;
 
@@ -31,10 +31,11 @@ pub struct Message {
 }
 
 impl Message {
-    /// `line` is a sentence, or the result of [`with_help`].
+    /// Creates a message from `line`, which is a plain sentence or the result of [`with_help`].
     pub fn new(severity: Severity, line: impl Display) -> Message {
         let line = line.to_string();
-        // In a list of errors, the remedy of one must not take in those after it.
+        // Split off a hint only on the last line. In a list of errors, it would swallow the later
+        // ones.
         let split = line.rsplit_once(HELP_SEPARATOR);
         let (text, help) = match split.filter(|(_, help)| !help.contains('\n')) {
             Some((text, help)) => (text.to_owned(), Some(help.to_owned())),
@@ -56,8 +57,8 @@ impl Message {
         Message::new(Severity::Warning, line)
     }
 
-    /// A validation error in this input, which may be empty if it is not at hand. Its reason
-    /// may end with a remedy.
+    /// The message for a validation error, with the offending line of `input`. Pass an empty
+    /// `input` if it is unavailable. The diagnostic's reason may end with a hint.
     pub fn located(severity: Severity, diagnostic: &Diagnostic, input: &str) -> Message {
         let mut bare = diagnostic.clone();
         let suggestion = bare.suggestion.take();
@@ -72,7 +73,7 @@ impl Message {
         }
     }
 
-    /// Names the job or file that the message is about, unless it begins with that name.
+    /// Prefixes the message with the name of its job or file, without repeating an existing prefix.
     #[must_use]
     pub fn about(mut self, subject: &str) -> Message {
         let prefixes = [format!("topic {subject}: "), format!("{subject}: ")];
@@ -81,13 +82,13 @@ impl Message {
         self
     }
 
-    /// The form for channels that have one string.
+    /// The text and the hint as one line, for channels that carry a single string.
     pub fn line(&self) -> String {
         with_help(&self.text, self.help.as_deref().unwrap_or_default())
     }
 }
 
-/// A sentence and its remedy on one line. An empty remedy is left out.
+/// Joins a sentence and its hint on one line. An empty hint is omitted.
 pub fn with_help(text: impl Display, help: impl AsRef<str>) -> String {
     match help.as_ref() {
         "" => text.to_string(),
@@ -95,12 +96,12 @@ pub fn with_help(text: impl Display, help: impl AsRef<str>) -> String {
     }
 }
 
-/// The message for any unknown name. `known` must have only names that the user may see.
+/// The "does not exist" message for a name. `known` must have only names that the user may see.
 pub fn not_found<S: AsRef<str>>(kind: &str, name: &str, known: &[S]) -> String {
     not_found_or(kind, name, known, "")
 }
 
-/// Like [`not_found`], with a remedy for the case that no known name is similar.
+/// Like [`not_found`], with `help` as the hint if no known name is similar.
 pub fn not_found_or<S: AsRef<str>>(kind: &str, name: &str, known: &[S], help: &str) -> String {
     let others = known.iter().map(AsRef::as_ref).filter(|it| *it != name);
     let similar = did_you_mean(name, others);
@@ -110,7 +111,7 @@ pub fn not_found_or<S: AsRef<str>>(kind: &str, name: &str, known: &[S], help: &s
     )
 }
 
-/// A number with commas between its thousands.
+/// Formats a number with commas as thousands separators.
 pub fn grouped(number: u64) -> String {
     match number {
         ..1_000 => number.to_string(),
@@ -118,7 +119,8 @@ pub fn grouped(number: u64) -> String {
     }
 }
 
-/// Why the legacy planner refuses a construct. No release has stored a job that has both.
+/// The error for a construct that the legacy planner rejects. No release has stored a legacy job
+/// that uses one.
 pub fn not_in_legacy_state(construct: &str) -> String {
     format!("{construct} has no place in the state of the legacy planner")
 }

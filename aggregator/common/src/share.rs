@@ -1,22 +1,24 @@
-//! The size of a loss: so many of so many records.
+//! The size of a loss, as a fraction of all records.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A loss is minor below one record in so many. The web UI has the same threshold in `losses.js`.
+/// A loss is minor if it affects fewer than one in this many records. The web UI has the same
+/// threshold in `losses.js`.
 const RECORDS_PER_MAJOR_LOSS: u64 = 100;
 
-/// `Display` gives a percentage, such as `0.3 %`. The derived order is not that of the shares.
+/// The fraction of records that were lost. `Display` gives a percentage, such as `0.3 %`. The
+/// derived `Ord` does not compare the fractions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Share {
     pub lost: u64,
-    /// Including the lost ones.
+    /// The total number of records, including the lost ones.
     pub records: u64,
 }
 
 impl Share {
-    /// `None` if nothing is lost, or if `records` cannot be the whole.
+    /// Creates a share. `None` if `lost` is 0 or exceeds `records`.
     pub fn new(lost: u64, records: u64) -> Option<Share> {
         (1..=records)
             .contains(&lost)
@@ -27,7 +29,7 @@ impl Share {
         self.lost.saturating_mul(RECORDS_PER_MAJOR_LOSS) < self.records
     }
 
-    /// The lost records among so many, rounded up.
+    /// The number of lost records when this share is scaled to `records`, rounded up.
     fn among(self, records: u64) -> u64 {
         let lost = u128::from(self.lost) * u128::from(records);
         u64::try_from(lost.div_ceil(self.records.max(1).into())).unwrap_or(u64::MAX)
@@ -37,7 +39,7 @@ impl Share {
         std::cmp::max_by_key(self, other, |it| (it.among(u64::MAX), it.records))
     }
 
-    /// Adds the shares. The counts are exact if both are of the same records.
+    /// Adds two shares. The counts are exact if both refer to the same records.
     #[inline]
     pub fn plus(self, other: Share) -> Share {
         let records = self.records.max(other.records);

@@ -1,12 +1,11 @@
-//! Sorts rows that are large, or whose keys lie on the heap, without moving or reading most of
-//! them.
+//! Sorts large rows, or rows with heap-allocated keys, without moving or reading most of them.
 
 use std::cmp::Ordering;
 
-/// The positions of `count` rows in their order. Equal rows keep theirs.
+/// Returns the indexes of `count` rows in sorted order. The sort is stable.
 ///
-/// A row's `prefix` must order it as `compare` does, unless another row has the same. If one row
-/// has none, only `compare` counts.
+/// Rows with different values of `prefix` must be ordered by them as by `compare`, which breaks
+/// ties. If any row has no prefix, only `compare` is used.
 pub fn sorted_positions<P: Copy + Default + Ord>(
     count: usize,
     prefix: impl Fn(usize) -> Option<P>,
@@ -24,7 +23,7 @@ pub fn sorted_positions<P: Copy + Default + Ord>(
     Vec::from_iter(sorted.into_iter().map(|(_, at)| at))
 }
 
-/// The rows at these positions, of which each may come once.
+/// Returns the rows at `positions`, in that order. Each position may occur only once.
 pub fn permuted<T>(rows: Vec<T>, positions: impl Iterator<Item = usize>) -> Vec<T> {
     let mut rows = Vec::from_iter(rows.into_iter().map(Some));
     let mut taken = Vec::with_capacity(positions.size_hint().0);

@@ -1,4 +1,5 @@
-//! Lets the engine's tests reach, with a few records, the limits that take millions in production.
+//! Lowers limits in the engine's tests, so that a few records reach what takes millions in
+//! production.
 //!
 //! `cfg(test)` cannot do that, since it does not apply to the crates below the one under test. Each
 //! test executable of the engine calls [`enable`] before its first test. Optimised builds have only

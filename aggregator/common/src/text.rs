@@ -1,7 +1,8 @@
-//! A text of a declaration that knows where in the file its parts stand.
+//! A text from a declaration, with a map from its characters to their positions in the file.
 //!
-//! Errors in an expression are found at a line and column of the expression. The file may have it
-//! elsewhere: in an indented block, with quotes that are escaped, or as a part of an SQL statement.
+//! An error in an expression has a line and column within that expression. Its position in the file
+//! differs if the expression is in an indented block, has escaped quotes, or is part of an SQL
+//! statement.
 
 /// A text and its position in the file; line and column count from 1.
 #[derive(Clone, Debug, Default)]
@@ -9,12 +10,11 @@ pub struct Text {
     pub text: String,
     pub line: usize,
     pub column: usize,
-    /// The parts of the text, in order. Empty if the text stands in the file on one line, word for
-    /// word.
+    /// The parts of the text, in order. Empty if the file has the whole text verbatim on one line.
     pub parts: Vec<Part>,
 }
 
-/// A part of a text that stands in the file on one line, word for word.
+/// A part of a text that appears verbatim on one line of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
     /// The position in the text where the part begins, in characters from 0.
@@ -24,7 +24,7 @@ pub struct Part {
 }
 
 impl Text {
-    /// The place of errors about a declaration as a whole.
+    /// An empty text at line 1, column 1, for errors about a declaration as a whole.
     pub fn at_top() -> Text {
         Text {
             line: 1,
@@ -33,7 +33,7 @@ impl Text {
         }
     }
 
-    /// Another text at this one's place.
+    /// Returns `text` with the same file position as this text.
     pub fn with_text(&self, text: String) -> Text {
         Text {
             text,
@@ -43,7 +43,7 @@ impl Text {
         }
     }
 
-    /// The line and column in the file of a line and column in the text. All count from 1.
+    /// Converts a line and column in the text to a line and column in the file. All count from 1.
     pub fn place(&self, line: usize, column: usize) -> (usize, usize) {
         let before = self.text.split_inclusive('\n').take(line.saturating_sub(1));
         let before: usize = before.map(|line| line.chars().count()).sum();
@@ -59,12 +59,12 @@ impl Text {
         }
     }
 
-    /// Finds the parts of a text that the file has in another form: `written`, which begins at the
-    /// text's position.
+    /// Fills `parts` by aligning the text with `written`, which is its form in the file from the
+    /// text's position on.
     pub fn find_parts(&mut self, mut written: impl Iterator<Item = char>) {
         // The position of the next character of `written`.
         let (mut line, mut column) = (self.line, self.column);
-        // The place in the file of the next character, if the part goes on.
+        // The file position that the next character has if it continues the current part.
         let mut expected = None;
         for (start, letter) in self.text.chars().enumerate() {
             if letter.is_whitespace() {

@@ -1,5 +1,5 @@
-//! YAML as a tree of nodes with positions. Scalars stay text, because only the reader of a field
-//! knows what `1m` or `5` means.
+//! Parses YAML to a tree of nodes with positions. Scalars stay text, because the meaning of `1m` or
+//! `5` depends on the field.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,11 @@ use crate::text::Text;
 
 const DEPTH_MAX: usize = 16;
 const NODES_MAX: usize = 20_000;
-/// The limits of an operator's file. An anchor and each alias count as a copy of their node.
+/// The limits for an operator's config file. An anchor and each alias count as a copy of their
+/// node.
 const CONFIG_DEPTH_MAX: usize = 48;
 const CONFIG_NODES_MAX: usize = 200_000;
-/// So much text of a copy counts as one more node.
+/// The number of text bytes in a copied node that count as one more node against the limit.
 const NODE_BYTES: usize = 64;
 
 #[derive(Clone, Debug)]
@@ -24,7 +25,7 @@ pub struct Node {
 
 #[derive(Clone, Debug)]
 pub enum Kind {
-    /// The text is in [`Node::place`].
+    /// A scalar, whose text is in [`Node::place`].
     Scalar,
     Null,
     List(Vec<Node>),
@@ -43,7 +44,8 @@ pub struct YamlError {
 }
 
 impl Node {
-    /// The node as JSON in which every scalar is a text. If a key is there twice, the last counts.
+    /// Converts the node to JSON, with every scalar as a string. For a duplicate key, the last
+    /// wins.
     pub fn to_json(&self) -> Value {
         match &self.kind {
             Kind::Scalar => Value::String(self.place.text.clone()),
@@ -57,7 +59,7 @@ impl Node {
         }
     }
 
-    /// The number of nodes that a copy counts as, and its depth.
+    /// The number of nodes that a copy of this node counts as against the limit, and its depth.
     fn extent(&self) -> (usize, usize) {
         let count = |text: &Text| 1 + text.text.len() / NODE_BYTES;
         let (mut nodes, mut depth) = (count(&self.place), 0);
@@ -85,7 +87,7 @@ pub fn documents(text: &str) -> Result<Vec<Document>, YamlError> {
     read_documents(text, false)
 }
 
-/// Like [`documents`] for an operator's file, which may have aliases and merge keys (`<<`).
+/// Like [`documents`], for an operator's config file, which may have aliases and merge keys (`<<`).
 pub fn config_documents(text: &str) -> Result<Vec<Document>, YamlError> {
     read_documents(text.trim_start_matches('\u{feff}'), true)
 }
@@ -96,7 +98,7 @@ fn read_documents(text: &str, is_config: bool) -> Result<Vec<Document>, YamlErro
         false => (DEPTH_MAX, NODES_MAX),
     };
     let mut anchored: BTreeMap<usize, Node> = BTreeMap::new();
-    // The anchors of the open nodes; 0 stands for none.
+    // The stack of anchor ids of the unfinished nodes; 0 means no anchor.
     let mut anchors = Vec::new();
     let mut documents = Vec::new();
     let mut open: Vec<Open> = Vec::new();
@@ -155,13 +157,13 @@ fn read_documents(text: &str, is_config: bool) -> Result<Vec<Document>, YamlErro
             Event::Alias(_) => return Err(fail(&place, "YAML aliases are not supported")),
             Event::Scalar(value, style, ..) => {
                 let is_null = style == ScalarStyle::Plain && matches!(&*value, "" | "~" | "null");
-                // Expressions count their columns from the start of the text, which is behind an
-                // opening quote.
+                // Move the position past an opening quote, since expressions count columns from the
+                // start of the text.
                 let is_quoted =
                     matches!(style, ScalarStyle::SingleQuoted | ScalarStyle::DoubleQuoted);
                 place.column += usize::from(is_quoted);
                 place.text = value.into_owned();
-                // The quotes of a quoted text are no part of it.
+                // The span of a quoted scalar includes its two quotes, but its text does not.
                 let quotes = if is_quoted { 2 } else { 0 };
                 let is_plain = span.start.line() == span.end.line()
                     && span.len() == place.text.chars().count() + quotes;
@@ -171,7 +173,8 @@ fn read_documents(text: &str, is_config: bool) -> Result<Vec<Document>, YamlErro
                     }
                     read += skipped;
                     let mut written = unread.clone().take(span.len()).skip(quotes / 2).peekable();
-                    // The span of a block begins with its header, which may have a comment.
+                    // Skip the header line of a block scalar, which is part of its span and may
+                    // have a comment.
                     if matches!(style, ScalarStyle::Literal | ScalarStyle::Folded) {
                         while written.next_if(|it| *it != '\n').is_some() {}
                         while let Some(space) = written.next_if(char::is_ascii_whitespace) {
@@ -234,7 +237,8 @@ fn read_documents(text: &str, is_config: bool) -> Result<Vec<Document>, YamlErro
     Ok(documents)
 }
 
-/// Replaces `<<` with those entries of its mappings whose keys are not there yet.
+/// Expands merge keys: replaces `<<` with the entries of its mappings whose keys are not yet
+/// present.
 fn merged(entries: Vec<(Text, Node)>) -> Result<Vec<(Text, Node)>, YamlError> {
     let (merges, mut entries): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(key, _)| key.text == "<<");
@@ -255,7 +259,8 @@ fn merged(entries: Vec<(Text, Node)>) -> Result<Vec<(Text, Node)>, YamlError> {
     Ok(entries)
 }
 
-/// The items of a list. Anything else is a list of one, so a single item needs no brackets.
+/// The items of a list. Null has none, and any other node is a list of one, so a single item needs
+/// no brackets.
 pub fn items(node: &Node) -> &[Node] {
     match &node.kind {
         Kind::List(items) => items,

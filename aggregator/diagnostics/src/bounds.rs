@@ -1,4 +1,5 @@
-//! Finds window bounds in the arguments of aggregates, where they name fields of the records.
+//! Finds window bounds, such as `window_start`, in aggregate arguments, where they refer to record
+//! fields instead.
 
 use streamgauge_logical_plan::expression::{Expression, Node};
 use streamgauge_logical_plan::logical::WINDOW_COLUMNS;
@@ -15,8 +16,9 @@ pub fn aggregates_window_bounds(plan: &Plan) -> bool {
     !arguments_with_bounds(plan).is_empty()
 }
 
-/// The error for an aggregate that takes such a name for the bound of its window: no record has the
-/// field. Without records, that is assumed only if the argument also reads the event time.
+/// The error for an aggregate that uses such a name to mean its window's bound, as shown by no
+/// record having that field. Without records, this is assumed only if the argument also reads the
+/// event time.
 pub fn misused(plan: &Plan, observed: &Observed) -> Option<String> {
     let arguments = arguments_with_bounds(plan);
     if arguments.is_empty() {

@@ -1,4 +1,4 @@
-//! Finds the fields that a job reads from the results of another job, which lacks them.
+//! Finds the fields that a job reads from another job's results, but that those results lack.
 
 use streamgauge_catalog::catalogue::{SourceTopic, plan_of, writer_of};
 use streamgauge_common::diagnostic::did_you_mean;
@@ -10,7 +10,7 @@ use streamgauge_physical_plan::observed::Observed;
 use crate::fields::{listed, missing_in, paths};
 use crate::{Warning, WarningKind};
 
-/// Each such field, with its warning. It needs no records.
+/// Returns each field that the upstream job does not write, with a warning. No records are needed.
 pub fn unknown_columns(
     job: &Declaration,
     find: &impl Fn(&str) -> SourceTopic,
@@ -47,7 +47,8 @@ pub fn unknown_columns(
     unknown
 }
 
-/// `None` unless a job makes the topic, and names all its columns.
+/// The columns of the job that writes `topic`. `None` if there is none, or not all its columns are
+/// known.
 fn columns_of(topic: SourceTopic) -> Option<Vec<String>> {
     let plan = writer_of(&topic)?.plan()?.clone();
     if let Some(logical) = plan.tree.as_ref().and_then(|it| it.logical.as_ref()) {

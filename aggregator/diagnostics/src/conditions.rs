@@ -1,18 +1,18 @@
-//! The counts of the conditions in a merge task, so that a running job can warn of one that is
-//! never true.
+//! Counts the rows that a merge task's conditions keep and drop, to warn of one that is never true.
 
 use serde::{Deserialize, Serialize};
 use streamgauge_physical_plan::observed::{Observed, Place};
 use streamgauge_stream::combine::CombinerCounters;
 use streamgauge_stream::merge::Merger;
 
-/// The conditions in the nodes of a tree, since the merger was made.
+/// The outcomes of the conditions in an operator tree's nodes, since the merger was created.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Conditions {
-    /// A bit for each node that has kept a row. Nodes that share a bit can only hide a warning.
+    /// A bit set of the nodes that have kept a row. If two nodes share a bit, at worst a warning is
+    /// missed.
     kept: u64,
-    /// The first node that has left out rows and kept none, and the number of those rows.
+    /// The first node that has dropped rows and kept none, and the number of rows that it dropped.
     never_true: Option<(usize, u64)>,
 }
 
@@ -32,7 +32,7 @@ impl Conditions {
         conditions
     }
 
-    /// The conditions of a job with these partitions.
+    /// Combines the counts of all partitions of a job.
     pub fn total(partitions: impl Iterator<Item = Conditions> + Clone) -> Conditions {
         let kept = partitions.clone().fold(0, |all, it| all | it.kept);
         let unmet = partitions.filter_map(|it| it.never_true);
@@ -44,7 +44,8 @@ impl Conditions {
         Conditions { kept, never_true }
     }
 
-    /// The counters of combine with these, for [`crate::of_records`].
+    /// A copy of combine's `counters` that includes the never-true condition, for
+    /// [`crate::of_records`]. `None` if there is no such condition.
     pub fn added_to(&self, counters: &CombinerCounters) -> Option<CombinerCounters> {
         let (at, rows) = self.never_true?;
         let mut counters = counters.clone();

@@ -17,7 +17,7 @@ fn functions(plan: &Plan) -> &'static str {
     }
 }
 
-/// The warning for counters whose results lack the steps between them.
+/// The warning for counter functions that miss the increase between consecutive windows.
 pub(crate) fn missing_steps(plan: &Plan) -> Option<Warning> {
     let advice = if plan.has_legacy_counter_windows() {
         format!(
@@ -36,7 +36,8 @@ pub(crate) fn missing_steps(plan: &Plan) -> Option<Warning> {
     Some(Warning::new(WarningKind::Declaration, summary, &advice))
 }
 
-/// The warning for `first_value` and `last_value` in periods of a time that they do not go by.
+/// The warning for `first_value` and `last_value` that order by record timestamps, although the
+/// query groups by periods of another time.
 pub(crate) fn ends_without_time(plan: &Plan) -> Option<Warning> {
     plan.has_untimed_ends().then(|| {
         let summary = "first_value and last_value went by the timestamps of the Kafka records";
@@ -45,7 +46,8 @@ pub(crate) fn ends_without_time(plan: &Plan) -> Option<Warning> {
     })
 }
 
-/// The error for a query whose readings have two times: a field and the record's timestamp.
+/// The error for an ad hoc query whose counter readings could be ordered by either a time field or
+/// the record's timestamp.
 pub fn ambiguous_time(plan: &Plan, observed: &Observed) -> Option<String> {
     if plan.wording.form != Form::Query || !plan.has_untimed_counters() {
         return None;
@@ -62,7 +64,7 @@ pub fn ambiguous_time(plan: &Plan, observed: &Observed) -> Option<String> {
     })
 }
 
-/// `None` if the record is no object.
+/// True if a top-level field of the sample holds a time. `None` if the record is not an object.
 fn has_time(plan: &Plan, sample: &Sample) -> Option<bool> {
     let json = plan.decoder.to_json(sample.value.as_deref()?).ok()?;
     let is_there = children(&json)?.into_iter().any(|(_, text)| {
@@ -72,7 +74,7 @@ fn has_time(plan: &Plan, sample: &Sample) -> Option<bool> {
     Some(is_there)
 }
 
-/// The warning for counters that fall too often or too little for restarts.
+/// The warning for counters that fall too often, or by too little, for restarts to explain it.
 pub fn of_mixed_series(failures: &Failures) -> Option<Warning> {
     (failures.mixed_series() > 0).then(|| {
         let results = count_text(failures.mixed_series(), "result");

@@ -27,7 +27,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Adds what one partition's merge has counted.
+    /// Returns these counts plus the merge counters of one partition.
     pub fn with(self, merge: &MergeObserved) -> Counts {
         Counts {
             results: self.results,
@@ -70,7 +70,7 @@ fn remedy(example: &str) -> &'static str {
         _ if example.contains(Fault::DivisionByZero.text()) => {
             "if NULL is meant, divide by NULLIF(x, 0)"
         }
-        // These reasons have their remedies.
+        // These error messages already contain a hint.
         _ if example.contains("the histogram") || example.contains("many histograms") => "",
         _ if example.contains("too many values") => "give ARRAY_AGG a limit, or use smaller groups",
         _ if example.contains("-: needs a number") => TIME_AS_NUMBER,
@@ -140,7 +140,7 @@ pub fn of_inaccuracies(failures: &Failures) -> Vec<Warning> {
     warnings.collect()
 }
 
-/// The warnings for the odd values that were counted in the source records.
+/// The warnings for source values that failed to convert, and for ambiguous local times.
 pub(crate) fn of_odd_values(observed: &Observed) -> impl Iterator<Item = Warning> {
     let (failed, times) = (&observed.unconverted, observed.repeated_times);
     let unconverted = (failed.count() > 0).then(|| {
@@ -197,8 +197,8 @@ pub fn of_change_faults(faults: ChangeFaults) -> Vec<Warning> {
     unmatched.into_iter().chain(incomplete).collect()
 }
 
-/// The reason why a job with joins has no result after the end of its records, if no counter has
-/// one. A job that still runs may merely be waiting for partners.
+/// The warning for a job with joins that has read all its records without a result, if no counter
+/// explains that. Not for a running job, whose matching records may still arrive.
 pub fn on_no_results(plan: &Plan) -> Option<Warning> {
     let mut nodes = plan.tree.iter().flat_map(|tree| &tree.nodes);
     let has_joins = nodes.any(|node| matches!(node.kind, Kind::Join(_)))
@@ -223,7 +223,7 @@ pub fn on_no_results(plan: &Plan) -> Option<Warning> {
     ))
 }
 
-/// Such as `1 result` and `2 results`.
+/// Formats a count with its noun, such as `1 result` or `2 results`.
 pub fn count_text(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

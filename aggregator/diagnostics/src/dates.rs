@@ -9,7 +9,7 @@ use crate::{Warning, WarningKind};
 const DAY_MS: i64 = 86_400_000;
 
 pub(crate) fn in_short_windows(plan: &Plan, observed: &Observed) -> Option<Warning> {
-    // A job without windows has single milliseconds.
+    // A job without windows has a reach of 1 ms, and gets no warning.
     if !(2..DAY_MS).contains(&plan.window.reach_ms()) {
         return None;
     }

@@ -1,6 +1,6 @@
 //! Finds the fields of unnested elements that a query names and no sample has.
 //!
-//! UNNEST runs in merge, so combine sees only whether the list itself is there.
+//! UNNEST runs in merge, so combine can only check that the list itself exists.
 
 use streamgauge_physical_plan::observed::Observed;
 use streamgauge_physical_plan::plan::Plan;
@@ -29,7 +29,8 @@ pub(crate) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
     warnings
 }
 
-/// `has_all` says that every record is among the samples.
+/// A warning for each element field that the query reads and `fields` lacks. `has_all` is true if
+/// the samples include every record.
 fn missing_in(unnested: &Unnested, fields: &[SampleField], has_all: bool) -> Vec<Warning> {
     let (list, alias) = (unnested.list.names.join("."), &unnested.alias);
     let members = fields.iter().filter_map(|field| {
@@ -38,7 +39,7 @@ fn missing_in(unnested: &Unnested, fields: &[SampleField], has_all: bool) -> Vec
     });
     let members = Vec::from_iter(members);
     let has = |name: &str| members.iter().any(|it| it.0 == name && it.1.has_value);
-    // Without a name in common, the columns after the alias take the members by position.
+    // If no column after the alias matches a member's name, the columns bind by position.
     let is_by_position = unnested.columns.len() > 1 && !unnested.columns.iter().any(|it| has(it));
     if members.is_empty() || is_by_position {
         return Vec::new();
@@ -61,7 +62,7 @@ fn missing_in(unnested: &Unnested, fields: &[SampleField], has_all: bool) -> Vec
                 format!("the elements have {}", listed(names))
             }
         };
-        // The samples may merely lack a rare field.
+        // Unless the samples are complete or have a similar name, the field may just be rare.
         let kind = match has_all || meant.is_some_and(|field| field.has_value) {
             true => WarningKind::MissingField,
             false => WarningKind::Other,
@@ -72,7 +73,8 @@ fn missing_in(unnested: &Unnested, fields: &[SampleField], has_all: bool) -> Vec
     warnings.collect()
 }
 
-/// Says how SQL reaches a field inside lists, from the innermost one that the query unnests.
+/// Returns a hint on how to access a field inside lists in SQL, starting from the innermost list
+/// that the query already unnests.
 pub(crate) fn on_field_in_list(plan: &Plan, topic: &str, field: &SampleField) -> String {
     let all = plan.tree.iter().flat_map(|tree| &tree.unnested);
     let known = all.filter(|it| it.list.topic == topic && it.columns.len() <= 1);

@@ -1,5 +1,5 @@
-//! Finds columns whose values are in another order as event times, which are whole milliseconds,
-//! and computations that lose the further digits.
+//! Finds columns that are ordered differently when read as event times, which are whole
+//! milliseconds, and computations that lose sub-millisecond digits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,8 @@ pub(crate) fn misordered(plan: &Plan, observed: &Observed) -> Option<Warning> {
     within_millisecond(&compared, is_joined).filter(|_| !is_exact)
 }
 
-/// Computed times have whole milliseconds, while comparisons and `a - b` go by all digits.
+/// The warning for an expression that truncates sampled times to whole milliseconds. Computed times
+/// are truncated, while comparisons and `a - b` use all digits.
 pub(crate) fn truncated(plan: &Plan, observed: &Observed) -> Option<Warning> {
     sites(plan).iter().find_map(|site| {
         site.expressions.iter().find_map(|(_, expression)| {
@@ -63,8 +64,8 @@ pub(crate) fn truncated(plan: &Plan, observed: &Observed) -> Option<Warning> {
     })
 }
 
-/// The arguments of `extract(EPOCH FROM a - b)`, and of a shifted or cast time that is compared
-/// with another one in the same millisecond.
+/// The operands that `node` truncates to milliseconds: those of `extract(EPOCH FROM a - b)`, and
+/// those of a shifted or cast time that is compared with a time in the same millisecond.
 fn truncated_operands<'n>(
     node: &'n Node,
     sampled: &dyn Fn(&Node) -> Vec<Value<'static>>,
@@ -105,7 +106,8 @@ fn truncated_operands<'n>(
     operands
 }
 
-/// Amounts look like epoch times whose unit goes by their size.
+/// The warning for a sort column of numbers, such as amounts, that were read as epoch times in
+/// different units. The unit is inferred from each number's magnitude.
 fn mixed_units(column: &str, values: &[Value<'_>]) -> Option<Warning> {
     let mut epochs = values
         .iter()
@@ -122,7 +124,8 @@ fn mixed_units(column: &str, values: &[Value<'_>]) -> Option<Warning> {
     Some(Warning::new(WarningKind::Other, summary, &advice))
 }
 
-/// Rows of one millisecond keep the order of their records, which suffices to sort ordered ones.
+/// The warning for different times in one millisecond, which compare as equal. Such rows keep their
+/// record order, so without a join only out-of-order values cause it.
 fn within_millisecond(values: &[Value<'_>], is_joined: bool) -> Option<Warning> {
     let mut latest = BTreeMap::new();
     let (one, other) = values.iter().find_map(|value| {

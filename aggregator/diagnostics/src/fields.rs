@@ -11,18 +11,18 @@ use streamgauge_physical_plan::plan::{Form, Plan};
 use crate::shape::{SampleField, fields_of};
 use crate::{Warning, WarningKind, bounds, elements, samples_as_json};
 
-/// The most fields of one input that get a warning.
+/// The maximum number of missing-field warnings per input.
 const WARNINGS_MAX: usize = 20;
-/// The most fields that are listed if none is near.
+/// The maximum number of fields that a hint lists when no field has a similar name.
 const LISTED_MAX: usize = 12;
 
 const OUTER_NAME: &str = "a subquery takes an unqualified name as its own field";
 
 /// A field that no record has.
 pub(crate) struct Missing {
-    /// As the declaration has it.
+    /// The field's path as written in the declaration.
     pub text: String,
-    /// Without the positions of elements.
+    /// The names in the path, without list indices.
     names: Vec<String>,
     has_elements: bool,
 }
@@ -68,13 +68,14 @@ fn has_text(value: &serde_json::Value, text: &str) -> bool {
     value == text || members.any(|it| has_text(it, text))
 }
 
-/// The first of those warnings that is about a name which a subquery may mean as an outer column.
+/// The first missing-field warning about a name in a subquery that may mean an outer column.
 pub fn missing_outer_name(plan: &Plan, observed: &Observed) -> Option<Warning> {
     let mut warnings = missing(plan, observed).into_iter();
     warnings.find(|warning| warning.text.contains(OUTER_NAME))
 }
 
-/// The error for a name that was taken for another table's, if a record outside the sample has it.
+/// The error for a name that was bound to another table because the sample lacks it, if a record
+/// outside the sample turns out to have that field.
 pub fn unexpected_field(plan: &Plan, observed: &Observed) -> Option<String> {
     let mut inputs = (plan.decoders().into_iter().zip(&observed.seen)).enumerate();
     inputs.find_map(|(input, (decoder, seen))| {
@@ -123,7 +124,7 @@ pub fn hidden_field(plan: &Plan, observed: &Observed) -> Option<Warning> {
         })
 }
 
-/// True if a field is read only to make sure that no record has it.
+/// True if the field is read only to verify that no record has it.
 fn is_absent(plan: &Plan, input: usize, path: &[PathStep]) -> bool {
     let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
     matches!((scan, path), (Some(scan), [PathStep::Field(name)])
@@ -137,7 +138,8 @@ pub(crate) fn is_missing(plan: &Plan, observed: &Observed, name: &str) -> bool {
     missing.any(|field| field.text == name)
 }
 
-/// The remedy, if the field is an unqualified name of a subquery, and none of its topics has it.
+/// The hint for a missing field that is an unqualified name in a subquery, if none of the
+/// subquery's topics has it.
 fn on_outer_name(
     plan: &Plan,
     observed: &Observed,
@@ -179,7 +181,7 @@ pub(crate) fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<
         return Vec::new();
     }
     let optional = optional_slots(plan, input);
-    // A column of the record's key is looked for in the value too.
+    // A column computed from the record's key has a slot in the value too, which may stay empty.
     let tables = decoder.projection().naming.inputs.iter();
     let computed = Vec::from_iter(tables.flat_map(|it| &it.schema.computed).map(|it| &it.0));
     let is_in_key = |slot| match decoder.projection().path(slot) {
@@ -209,8 +211,8 @@ pub(crate) fn paths(decoder: &Decoder) -> impl Iterator<Item = (usize, &[PathSte
     paths.take_while(|(_, path)| !path.is_empty())
 }
 
-/// The slots that a job does without. A table is searched for the job's time field, and need not
-/// have it. Nor does a record with a `window_time` need `window_end`.
+/// The slots that records need not have. The job's time field is also looked up in a table, where
+/// it is optional. `window_end` is optional in a record with a `window_time`.
 fn optional_slots(plan: &Plan, input: usize) -> Vec<usize> {
     let table = plan.event_inputs().and_then(|inputs| inputs.get(input));
     let of_table = table.and_then(|it| match &it.event_time {
@@ -229,7 +231,7 @@ fn explain<'m>(
     fields: &[SampleField],
 ) -> Vec<(&'m Missing, String)> {
     let sql = &crate::sites::sql_of(plan);
-    // The other operands of a subtraction that was meant as a name.
+    // If `a-b` was meant as one name but parsed as a subtraction, `b` gets no warning of its own.
     let mut operands = BTreeSet::new();
     let mut explained = Vec::new();
     for field in missing {
@@ -249,7 +251,8 @@ fn explain<'m>(
     explained
 }
 
-/// The field whose name goes on with a hyphen where the missing one ends, and the rest of its name.
+/// Finds a field such as `a-b` whose name was parsed as a subtraction from the missing field `a`.
+/// Returns it with the part of its name after the hyphen.
 fn hyphenated<'f>(
     missing: &Missing,
     fields: &'f [SampleField],
@@ -273,7 +276,7 @@ fn on_hyphen(plan: &Plan, meant: &SampleField) -> String {
     )
 }
 
-/// Says how to quote an expression that YAML would otherwise take apart.
+/// Returns a hint on how to quote an expression that YAML would misparse, or an empty string.
 fn in_yaml(plan: &Plan, spelling: &str) -> String {
     if plan.wording.form != Form::Yaml {
         String::new()
@@ -360,7 +363,7 @@ pub(crate) fn nearest<'f>(
     ranked.min_by_key(|(rank, _)| *rank).map(|(_, field)| field)
 }
 
-/// True if the name stands in double quotes where a text usually does.
+/// True if the SQL has the name in double quotes where a string literal is usual.
 fn is_compared_in_double_quotes(name: &str, sql: &str) -> bool {
     const BEFORE_TEXTS: [&str; 7] = ["=", "<>", "LIKE", "IN (", "THEN", "ELSE", "||"];
     // A line of the plan's text begins with `column = `, which is no comparison.
@@ -381,7 +384,7 @@ fn is_compared_in_double_quotes(name: &str, sql: &str) -> bool {
     false
 }
 
-/// How unlikely it is that `present` was meant by `wanted`; `None` if it surely was not.
+/// Ranks `present` as a correction of `wanted`: lower is likelier. `None` if it is too different.
 fn distance(wanted: &str, present: &str) -> Option<usize> {
     if wanted == present {
         return Some(0);
@@ -402,7 +405,7 @@ fn distance(wanted: &str, present: &str) -> Option<usize> {
         let allowed = if length < 3 { 0 } else { 1 + length / 6 };
         (edits <= allowed.min(3)).then_some(edits)
     };
-    // A prefix such as `payload.` was forgotten, or is one too many.
+    // Also compare the common tails, in case a prefix such as `payload.` is missing or superfluous.
     let shared = wanted.len().min(present.len());
     let tails = (
         &wanted[wanted.len() - shared..],
@@ -417,7 +420,7 @@ fn distance(wanted: &str, present: &str) -> Option<usize> {
     distances.into_iter().flatten().min()
 }
 
-/// Names the top-level fields.
+/// Returns a hint that lists the top-level fields.
 pub(crate) fn listing(fields: &[SampleField]) -> String {
     let top = fields.iter().filter(|field| field.names().len() == 1);
     let names: Vec<String> = top

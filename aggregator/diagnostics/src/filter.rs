@@ -1,4 +1,4 @@
-//! Finds a condition that leaves out every row.
+//! Finds a condition that filters out every row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +13,12 @@ use crate::fields::is_missing;
 use crate::sites::{Site, sample_values, sites};
 use crate::{Warning, WarningKind, count_text};
 
-/// The most fields of the condition, and the most values of each, that a warning shows.
+/// A warning shows at most this many fields of the condition, and this many values of each.
 const EXAMPLES_MAX: usize = 3;
 /// A warning quotes at most this much of a condition, which may be a long block list.
 const CONDITION_BYTES_MAX: usize = 400;
 
-/// A warning for each condition that has left out rows, and kept none.
+/// A warning for each condition that has filtered out rows and kept none.
 pub(crate) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     let mut warnings = Vec::new();
     for site in sites(plan) {
@@ -44,7 +44,8 @@ pub(crate) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Vec<Warn
     warnings
 }
 
-/// `clause` is `having`, or the `where` of an outer query.
+/// The warning for a condition that filtered out all `count` results. `clause` is `having`, or the
+/// `where` of an outer query.
 pub(crate) fn on_results(count: u64, clause: &str, conditions: &[&Expression]) -> Option<Warning> {
     let results = count_text(count, "result");
     let summary = format!("{results} filtered by {clause}, and none kept");
@@ -64,7 +65,7 @@ fn on_where(plan: &Plan, observed: &Observed, site: &Site<'_>, count: u64) -> Op
     } else if !examples.is_empty() {
         advice.push_str(&format!(": in recent records, {}", examples.join(", and ")));
     }
-    // The missing field has a warning of its own, with the remedy.
+    // Omit the hint if the condition reads a missing field, which has its own warning and hint.
     for condition in &site.conditions {
         condition.node.visit(&mut |node| {
             if matches!(node, Node::Field { name, .. } if is_missing(plan, observed, name)) {
@@ -86,7 +87,7 @@ fn on_where(plan: &Plan, observed: &Observed, site: &Site<'_>, count: u64) -> Op
 
 fn never_true(conjuncts: &[&Expression]) -> Option<String> {
     let text = Vec::from_iter(conjuncts.iter().map(|part| part.text())).join(" AND ");
-    // The planner writes such conditions itself, for NOT EXISTS and the like.
+    // Do not warn about conditions that the planner generates, for NOT EXISTS and the like.
     let own = ["$subquery", "$value", "$outer", "$limit", "$last"];
     if text.is_empty() || own.iter().any(|name| text.contains(name)) {
         return None;
@@ -101,29 +102,29 @@ fn never_true(conjuncts: &[&Expression]) -> Option<String> {
     })
 }
 
-/// The rows that the condition at a place has left out; `None` if it has kept any.
+/// The number of rows that the condition at `place` filtered out; `None` if it kept any.
 fn count_if_none_kept(plan: &Plan, counters: &CombinerCounters, place: Place) -> Option<u64> {
     let decoded = &counters.observed.decoded;
     if place != Place::Input(0) || plan.inputs().len() > 1 {
         let passage = counters.observed.passages.get(&place)?;
-        // The offset counts of an input also have its header lines.
+        // An input's offset counts include header lines, so cap the count at the decoded rows.
         let count = match place {
             Place::Input(input) => passage.left_out.min(*decoded.get(input)?),
             Place::Changelog(_) | Place::Node(_) => passage.left_out,
         };
         return (passage.kept == 0).then_some(count);
     }
-    // Unlike the offset counts, these counters have the elements of `unnest`, and need no flush.
+    // Unlike the offset counts, combine's counters count each `unnest` element and need no flush.
     let left_out = counters.filtered.saturating_sub(counters.observed.skipped);
-    // A record that is unreadable for another reason may have met the condition.
+    // Count only errors in `where`: any other unreadable record may have met the condition.
     let bad = counters.bad.iter().filter(|it| it.0.starts_with("where"));
     let bad: u64 = bad.map(|(_, records)| records.count).sum();
-    // One that is filtered and has no time counts as skipped.
+    // A filtered record that has no time counts as skipped.
     let kept_none = counters.rows_out == 0 && counters.filtered + bad >= decoded.iter().sum();
     kept_none.then_some(left_out)
 }
 
-/// Such as `status is 'PAID' or 'OPEN'`, for the fields of the conditions.
+/// Describes the sample values of the conditions' fields, as in `status is 'PAID' or 'OPEN'`.
 fn examples(plan: &Plan, observed: &Observed, site: &Site<'_>) -> Vec<String> {
     let mut fields = BTreeMap::new();
     for condition in &site.conditions {

@@ -25,7 +25,7 @@ pub(crate) fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         for (key, sides) in keys.flat_map(|(_, sides)| sides.iter().map(move |it| (it, sides))) {
             let name = name_of(&key.node).unwrap_or(key.text());
             let exemplars = observed.exemplars.iter();
-            // See `numbers_as_join_keys` for those with two sides.
+            // Join keys, which have two sides, are checked in `numbers_as_join_keys`.
             if sides.len() == 1 {
                 let values = values_in(plan, exemplars, site.place, &key.node);
                 warnings.extend(split(name, &values));
@@ -67,7 +67,8 @@ fn split(name: &str, values: &[Value<'_>]) -> Option<Warning> {
     Some(Warning::new(WarningKind::NumbersAsTexts, summary, &advice))
 }
 
-/// The warning for numbers such as 2.1 and 2.10. Each key comes with its line.
+/// The warning for keys such as 2.1 and 2.10, which are equal as numbers. `keys` pairs each key
+/// with the line that it was read from.
 fn versions<'s>(
     name: &str,
     keys: impl Iterator<Item = (Value<'static>, &'s [u8])>,
@@ -79,7 +80,7 @@ fn versions<'s>(
         let numbers = line.split(|it| !matches!(it, b'0'..=b'9' | b'.'));
         let [is_short, is_long] = [short.clone(), format!("{short}0")]
             .map(|text| numbers.clone().any(|it| it == text.as_bytes()));
-        // With both in the line, one is of another column.
+        // Skip a line with both spellings, since one of them belongs to another column.
         (is_short != is_long).then_some(())?;
         spellings.insert((short.clone(), is_short));
         let has_both = spellings.contains(&(short.clone(), !is_short));

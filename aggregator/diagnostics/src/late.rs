@@ -1,5 +1,5 @@
-//! The advice on late records: the bound that would have waited for them, as the declaration spells
-//! it, and the command that counts them.
+//! The hint on late records: the out-of-orderness bound that would have admitted them, in the
+//! declaration's syntax, and the command that recomputes the results with them.
 
 use streamgauge_aggregates::disorder::{Disorder, RecordAhead};
 use streamgauge_logical_plan::declaration::window::duration_text;
@@ -16,26 +16,26 @@ const UNITS: [(i64, &str, &str); 4] = [
     (60_000, "m", "MINUTE"),
     (1_000, "s", "SECOND"),
 ];
-/// A record that is less far ahead of the clock gets no advice.
+/// A record gets a hint only if its event time is at least this far ahead of the clock.
 const AHEAD_MS_MIN: i64 = 300_000;
-/// Stands for the sentences on the bound if none is known.
+/// The text of `on_bound` if the job has not measured how late the records were.
 const UNMEASURED: &str = "The job has not measured how late they were. If it has no bound, a \
                           recomputation takes all stored records in any order. Otherwise that \
                           finds the bound that they need";
 
-/// Stands for them if the job has a floor.
+/// The text of `on_bound` if the job has a floor.
 const BELOW_FLOOR: &str = "Their windows were final: closed over a week ago, dropped for lack of \
                            space, or from before a change. Only a recomputation brings them back";
 
-/// Advice in sentences for a job that has lost `late` records.
+/// The hint, in whole sentences, for a job that has lost `late` records.
 pub fn on_late_records(plan: &Plan, late: u64, disorder: &Disorder) -> Option<String> {
-    // Rules can neither have a bound nor be reset.
+    // A job with rules gets no hint, since it can neither have a bound nor be reset.
     if plan.rules.is_some() || late == 0 {
         return None;
     }
     let advice = match plan.declares_lateness && plan.needs_floor() {
         true => "To count such records, remove allowed_lateness and apply the change.".to_owned(),
-        // Another bound recomputes nothing by itself.
+        // Changing the bound does not recompute anything, so suggest a reset.
         false => format!(
             "{}: streamgauge job reset {} --from earliest",
             on_bound(plan, disorder),
@@ -46,7 +46,7 @@ pub fn on_late_records(plan: &Plan, late: u64, disorder: &Disorder) -> Option<St
     Some(format!("{records} came too late to be counted. {advice}"))
 }
 
-/// Names the record that is furthest ahead of the clock, while it waits for its time.
+/// The hint on the record that is furthest ahead of the clock, while its time is still to come.
 pub fn on_future_record(plan: &Plan, disorder: &Disorder, now_ms: i64) -> Option<String> {
     let waits = |it: &RecordAhead| it.event_time_ms.saturating_sub(now_ms) >= AHEAD_MS_MIN;
     let record = disorder
@@ -64,13 +64,13 @@ pub fn on_future_record(plan: &Plan, disorder: &Disorder, now_ms: i64) -> Option
     ))
 }
 
-/// The sentences on the bound, up to the command.
+/// The part of the hint that is about the out-of-orderness bound. The reset command follows it.
 fn on_bound(plan: &Plan, disorder: &Disorder) -> String {
     if plan.keeps_closed_windows() {
         return BELOW_FLOOR.to_owned();
     }
     let bound_ms = plan.max_out_of_orderness_ms;
-    // The offset counts that earlier releases have stored lack the disorder.
+    // Offset counts stored by earlier releases have no disorder measurement, so it reads as 0.
     let needed_ms = match (disorder.behind_ms, disorder.late_by_ms) {
         (0, 0) => return UNMEASURED.to_owned(),
         (0, late_by_ms) => bound_ms.saturating_add(late_by_ms),
@@ -79,7 +79,7 @@ fn on_bound(plan: &Plan, disorder: &Disorder) -> String {
     let (set, only) = (set_bound(plan, needed_ms), "Only a recomputation");
     if plan.holds_history() {
         let live = set_bound(plan, disorder.late_by_ms.clamp(1, needed_ms.max(1)));
-        // A declared bound holds for stored records too.
+        // A declared bound also applies to stored records, so a smaller one must be set later.
         let when = match live == set {
             true => "",
             false => " once the recomputation has caught up",
@@ -109,7 +109,7 @@ fn on_bound(plan: &Plan, disorder: &Disorder) -> String {
     )
 }
 
-/// Says how to declare a bound of at least so many milliseconds.
+/// Returns a hint on how to declare an out-of-orderness bound of at least `bound_ms`.
 fn set_bound(plan: &Plan, bound_ms: i64) -> String {
     let fits = |unit_ms: i64| bound_ms % unit_ms == 0 || bound_ms / unit_ms >= 3;
     let mut units = UNITS.into_iter();

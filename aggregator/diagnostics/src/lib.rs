@@ -70,7 +70,7 @@ pub struct Warning {
     pub summary: String,
     /// The summary with its cause and remedy. It may quote source records.
     pub text: String,
-    /// True if it concerns so many records that the job is degraded, whatever its kind.
+    /// True if the warning affects so many records that the job is degraded, whatever its kind.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_frequent: bool,
 }
@@ -88,7 +88,7 @@ pub enum WarningKind {
     NumbersAsTexts,
     AllLeftOutByWhere,
     AllLeftOutByHaving,
-    /// Only a dry run has this.
+    /// A job with joins produced no result. Only a dry run reports this.
     NothingJoined,
     /// Some table lookups found no row.
     LookupsMissed,
@@ -100,7 +100,7 @@ pub enum WarningKind {
     /// Values in the results could not be computed.
     #[serde(rename(serialize = "bad_values"))]
     FailedResults,
-    /// Counters fall too often or too little for restarts.
+    /// Counter readings drop too often, or by too little, to be explained by restarts.
     #[serde(rename(serialize = "bad_values"))]
     DoubtfulResets,
     /// Results were written, but may differ from their query.
@@ -111,17 +111,17 @@ pub enum WarningKind {
     UnknownRows,
     /// Rules failed on results that are no longer recent.
     EarlierRuleErrors,
-    /// Follows from the declarations alone.
+    /// A warning derived from the declarations alone, without any records.
     Declaration,
-    /// Any other warning, or a kind of a newer broker.
+    /// Any other warning, including a kind that only a newer broker defines.
     #[default]
     #[serde(other)]
     Other,
 }
 
 impl WarningKind {
-    /// The kinds that put the results as a whole in doubt, with their names in JSON and metrics.
-    /// [`WarningKind::MissedInput`] does so too, and has a metric of its own.
+    /// The kinds that make all results doubtful, with their names in JSON and metrics.
+    /// [`WarningKind::MissedInput`] is serious too, but has a metric of its own.
     pub const SERIOUS: [(WarningKind, &str); 6] = [
         (WarningKind::RuleError, "rule_error"),
         (WarningKind::MissingField, "missing_field"),
@@ -156,7 +156,7 @@ impl Warning {
     }
 }
 
-/// A warning as a message. Its remedy is the part of its text after the summary.
+/// Converts a warning to a message, whose hint is the part of the text after the summary.
 pub fn message_of(warning: &Warning) -> Message {
     let message = Message::warning(&warning.text);
     let advice = warning
@@ -196,7 +196,7 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     warnings
 }
 
-/// The warnings of a job that has run in one place, and has made so many results.
+/// The warnings of a job that ran in a single process and produced `results` results.
 pub fn of_run(
     plan: &Plan,
     counters: &CombinerCounters,
@@ -209,7 +209,7 @@ pub fn of_run(
         ..Counts::default()
     };
     let mut warnings = of_records(plan, counters);
-    // Without advice, it follows from a missing field. Only a job's metrics need both.
+    // Drop a filter warning without a hint: a missing field caused it. Only metrics need both.
     warnings.retain(|it| it.kind != WarningKind::AllLeftOutByWhere || it.text != it.summary);
     warnings.extend(of_counts(plan, &counts.with(merge)));
     warnings.extend(of_failures(&counters.observed.failures));
@@ -219,7 +219,7 @@ pub fn of_run(
     warnings
 }
 
-/// The warning for a source whose records are not laid out as it is declared.
+/// The warning for a source whose CSV columns or unnested list do not match its declaration.
 fn shape_of_source(plan: &Plan, counters: &CombinerCounters) -> Option<Warning> {
     let observed = &counters.observed;
     if counters.bad.contains_key(CSV_HEADER_IN_ANOTHER_ORDER) {
@@ -247,8 +247,7 @@ fn shape_of_source(plan: &Plan, counters: &CombinerCounters) -> Option<Warning> 
     })
 }
 
-/// A warning for each rule of an alert topic's plan that cannot be evaluated on one of these
-/// results, which are JSON.
+/// A warning for each rule of an alert topic's plan that fails on one of these JSON results.
 pub fn of_results(plan: &Plan, results: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<Warning> {
     let Some(rules) = &plan.rules else {
         return Vec::new();
@@ -284,8 +283,8 @@ pub fn of_results(plan: &Plan, results: impl IntoIterator<Item = impl AsRef<str>
     warnings
 }
 
-/// A warning for each place that orders or reads the values of the samples otherwise than its
-/// author probably expects.
+/// A warning for each expression that orders or interprets sample values in a way that its author
+/// probably does not expect.
 fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
     let mut warnings = Vec::new();
     for site in sites(plan) {
@@ -363,7 +362,7 @@ pub fn failing_rules(plan: &Plan, counters: &CombinerCounters) -> Option<Vec<Str
     (failures.len() == SAMPLES).then(|| failing.map(|rule| rule.title.clone()).collect())
 }
 
-/// The field that the named part of a query reads, if that is only one.
+/// The field that the named column or clause of a query reads, if it reads exactly one.
 pub fn sole_field_of(plan: &Plan, part: &str) -> Option<String> {
     let (sites, mut names) = (sites(plan), Vec::new());
     let named = sites.iter().flat_map(|site| &site.expressions);

@@ -1,7 +1,7 @@
 //! Decides whether a job is blind: most of its recent records are unreadable or late.
 //!
-//! "Recent" goes by records as well as by time, so that it suits busy and quiet topics, and so that
-//! silence changes nothing for good or ill:
+//! "Recent" is measured in records as well as in time, so that it suits busy and quiet topics, and
+//! so that a period without records does not change the verdict:
 //!
 //! - A job **goes blind** when it loses more than half of the records of the last five seconds, or
 //!   of the last 100 if that is more. On a quiet topic, records that came five minutes before the
@@ -12,26 +12,27 @@
 //! - A job **sees** when it loses at most a fifth of the records of the last five seconds, or of
 //!   the last five records if that is more. It takes three usable records at least.
 //!
-//! In between, the verdict stays as it is.
+//! Between these thresholds, the verdict does not change.
 
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_common::blindness::{Cause, InputHealth};
 
-/// All records of this last stretch of time are recent.
+/// All records that are younger than this count as recent.
 const RECENT_MS: i64 = 5_000;
-/// So many of the last records are recent too, unless they are older than [`STALE_MS`].
+/// This many of the latest records also count as recent, unless older than [`STALE_MS`].
 const RECENT_RECORDS: u64 = 100;
 const STALE_MS: i64 = 300_000;
-/// So many of the last records are recent however old they are.
+/// This many of the latest records count as recent regardless of their age.
 const RECENT_RECORDS_MIN: u64 = 8;
-/// The fewest records by which a recovery is assessed.
+/// The minimum number of records over which a recovery is assessed.
 const RECOVERY_RECORDS: u64 = 5;
-/// Each span has a record, so these hold all that is recent unless over 50 come in a second.
+/// The maximum number of spans kept. Each has at least one record, so they cover all recent records
+/// unless over 50 spans are added per second.
 const SPANS_MAX: usize = 256;
 
-/// What became of some records.
+/// A number of records, and how many of them were unreadable or late.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Fates {
@@ -49,12 +50,12 @@ impl Fates {
         self.lost() > self.records / 2
     }
 
-    /// True if too few records are lost to notify anybody.
+    /// True if the lost records are too few to trigger a notification.
     pub fn is_stray(&self) -> bool {
         !Cause::UnusableRecords.is_reached(self.lost(), 0)
     }
 
-    /// Such as `7 of the last 9 records are late`.
+    /// Describes the losses, as in `7 of the last 9 records are late`.
     pub fn text(&self) -> String {
         let fate = match (self.unreadable, self.late) {
             (_, 0) => "unreadable",
@@ -75,9 +76,9 @@ impl Fates {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
     pub records: u64,
-    /// Of these records, those that were behind combine's watermark. Merge decides on them later.
+    /// How many of `records` were behind combine's watermark. Merge decides if they are late.
     pub late_candidates: u64,
-    /// These two may be about records of earlier calls.
+    /// `unreadable` and `late` may refer to records that earlier calls reported.
     pub unreadable: u64,
     pub late: u64,
 }
@@ -87,20 +88,21 @@ pub struct Progress {
 struct Span {
     at_ms: i64,
     fates: Fates,
-    /// Late candidates that merge has not found late.
+    /// The number of late candidates that merge has not reported as late.
     undecided: u64,
 }
 
 /// The recent records of one job.
 #[derive(Debug, Default)]
 pub struct Recent {
-    /// The newest first.
+    /// One span for each [`Progress`] with records, the newest first.
     spans: VecDeque<Span>,
     input_health: InputHealth,
 }
 
 impl Recent {
-    /// Call this also while no records come, since the records of a burst grow old.
+    /// Records progress and updates the verdict. Call it even while no records arrive, so that the
+    /// records of a burst age out.
     pub fn note(&mut self, progress: Progress, now_ms: i64) {
         if progress.records > 0 {
             self.spans.truncate(SPANS_MAX - 1);
@@ -121,7 +123,7 @@ impl Recent {
         self.input_health
     }
 
-    /// What became of the recent records.
+    /// The number of recent records, and how many of them were unreadable or late.
     pub fn fates(&self, now_ms: i64) -> Fates {
         let newest_ms = self.spans.front().map_or(now_ms, |span| span.at_ms);
         let spans = self.spans.iter().map(|span| {
@@ -134,8 +136,8 @@ impl Recent {
         newest(spans, now_ms)
     }
 
-    /// Marks the newest records that can be meant as lost. A surplus is dropped: after a restart,
-    /// merge counts again what an earlier combiner has read.
+    /// Attributes losses to the newest records that can account for them. Any surplus is dropped,
+    /// since after a restart merge recounts records that an earlier combiner read.
     fn attribute(&mut self, mut unreadable: u64, mut late: u64) {
         for span in &mut self.spans {
             let now_late = late.min(span.undecided);
@@ -150,7 +152,7 @@ impl Recent {
     }
 
     fn assess(&mut self, now_ms: i64) {
-        // A record that may still turn out late is no sign of recovery.
+        // Exclude undecided late candidates, which are no evidence of a recovery.
         let decided = self.spans.iter().map(|span| {
             let records = span.fates.records - span.undecided;
             let fates = Fates {
@@ -161,7 +163,7 @@ impl Recent {
         });
         let latest = newest(decided, now_ms);
         let usable = latest.records.saturating_sub(latest.lost());
-        // A recovery takes as much evidence as the fault.
+        // A recovery needs as many usable records as going blind needs lost ones.
         if Cause::UnusableRecords.is_reached(usable, 0) && latest.lost() <= latest.records / 5 {
             if self.input_health == InputHealth::Blind {
                 self.forget_before(latest.records);
@@ -173,13 +175,13 @@ impl Recent {
         if fates.is_mostly_lost() && !fates.is_stray() {
             self.input_health = InputHealth::Blind;
         } else if let Some(spans) = self.lost_run() {
-            // The reported share is then that of the run.
+            // Drop the older spans, so that the reported share covers only the run of losses.
             self.spans.truncate(spans);
             self.input_health = InputHealth::Blind;
         }
     }
 
-    /// The number of newest spans that were lost whole, if that run is long enough for a verdict.
+    /// The length of the run of newest spans that lost every record, if it makes the job blind.
     fn lost_run(&self) -> Option<usize> {
         let spans = self.spans.iter();
         let run = spans.take_while(|span| span.fates.lost() == span.fates.records);
@@ -191,8 +193,8 @@ impl Recent {
             .then_some(run.len())
     }
 
-    /// Keeps only the spans within the newest `records`. Otherwise one stray record after a
-    /// recovery would bring back the verdict on the records before it.
+    /// Keeps only the spans within the newest `records`. Otherwise, after a recovery, one lost
+    /// record together with the old losses would make the job blind again.
     fn forget_before(&mut self, records: u64) {
         let mut total = 0;
         self.spans.retain(|span| {
@@ -202,8 +204,8 @@ impl Recent {
     }
 }
 
-/// Sums up the spans of the last [`RECENT_MS`]. An older one counts in proportion, as far as the
-/// sum has fewer records than the number that comes with the span.
+/// Sums the spans of the last [`RECENT_MS`]. An older span is added, pro rata, only until the sum
+/// has as many records as the third item of its tuple.
 fn newest(spans: impl Iterator<Item = (i64, Fates, u64)>, now_ms: i64) -> Fates {
     let mut sum = Fates::default();
     for (at_ms, fates, wanted) in spans.filter(|(_, fates, _)| fates.records > 0) {

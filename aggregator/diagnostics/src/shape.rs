@@ -6,14 +6,14 @@ use serde_json::Value;
 use streamgauge_common::diagnostic::shortened;
 use streamgauge_logical_plan::expression::is_bare_name;
 
-/// The most fields that are collected from the samples of one input.
+/// The maximum number of fields collected from the samples of one input.
 const FIELDS_MAX: usize = 2_000;
-/// The most elements of one list that are looked at.
+/// The maximum number of elements inspected per list.
 const ELEMENTS_MAX: usize = 16;
-/// The most values of a record that are looked at. Pairs are walked twice, which doubles at each
-/// depth.
+/// The maximum number of values visited per record. Key/value pairs are walked twice, so the work
+/// doubles at each level of nesting.
 const VISITS_MAX: usize = 50_000;
-/// The name of a record that is a list.
+/// The field name for a record whose whole value is a list.
 const WHOLE_VALUE: &str = "value";
 /// Without quotes, these names mean a record's metadata, in any letter case.
 const METADATA: [&str; 6] = [
@@ -28,25 +28,25 @@ const METADATA: [&str; 6] = [
 /// A field of the samples.
 #[derive(Debug, Default)]
 pub struct SampleField {
-    /// The names from the top of the record. Lists add none.
+    /// The field's path from the root of the record. Lists add no element to it.
     names: Vec<String>,
-    /// How many of the names `from.unnest` takes away.
+    /// The number of leading `names` that `from.unnest` strips.
     unnested: usize,
-    /// For each other list around the field, how many names lead to it.
+    /// For each enclosing list that `from.unnest` does not cover, the length of its path.
     lists: Vec<usize>,
-    /// False if it is null wherever it is present.
+    /// False if the field is null wherever it is present.
     pub has_value: bool,
-    /// True if it is a text that begins like a JSON object.
+    /// True if one of its values is a string that begins like a JSON object.
     pub holds_json: bool,
     /// The JSON types of its values.
     pub types: BTreeSet<&'static str>,
-    /// The number of records that have it.
+    /// The number of records that have the field.
     pub count: usize,
-    /// The last of them, counted from 1.
+    /// The number of the last record that has the field, counted from 1.
     last_record: usize,
-    /// Its first value that is no object, list or null.
+    /// The field's first scalar value: not an object, a list or null.
     pub example: Option<Value>,
-    /// The number of such values, and whether any differs from the first.
+    /// The number of scalar values, and whether any differs from `example`.
     pub scalars: usize,
     pub varies: bool,
 }
@@ -72,7 +72,7 @@ pub fn fields_of(records: &[Value], unnest: &str) -> Vec<SampleField> {
 }
 
 struct Walk {
-    /// With a dot at the end.
+    /// The path in `from.unnest`, followed by a dot.
     unnest: String,
     names: Vec<String>,
     lists: Vec<usize>,
@@ -82,7 +82,7 @@ struct Walk {
 }
 
 impl Walk {
-    /// The parser has bounded the depth.
+    /// Collects the fields below `value`. The JSON parser has already limited the recursion depth.
     fn descend(&mut self, value: &Value) {
         self.visits += 1;
         match value {
@@ -148,7 +148,7 @@ impl Walk {
     }
 }
 
-/// An element of a list of key/value pairs, which a path reads like a member of an object.
+/// The key and value of an element in a list of pairs, which a path reads like an object member.
 fn key_and_value(element: &Value) -> Option<(&str, &Value)> {
     let first = |names: &[&str]| names.iter().find_map(|name| element.get(name));
     let key = first(&["key", "Key", "name", "Name"])?;
@@ -156,18 +156,18 @@ fn key_and_value(element: &Value) -> Option<(&str, &Value)> {
 }
 
 impl SampleField {
-    /// The names by which an expression reaches the field, lists aside.
+    /// The field's path in an expression, without list indices or the `from.unnest` prefix.
     pub fn names(&self) -> &[String] {
         &self.names[self.unnested..]
     }
 
-    /// If the field is inside a list: the list's path for `from.unnest`, and the field's name then.
+    /// For a field inside a list: the list's path for `from.unnest`, and the field's path below it.
     pub fn within_list(&self) -> Option<(String, String)> {
         let (list, rest) = self.names.split_at(*self.lists.last()?);
         Some((spelling(list), spelling(rest)))
     }
 
-    /// How many of its names lead to the list with this path, if it is inside that list.
+    /// If the field is inside the list at the path `list`, the number of names in that path.
     pub(crate) fn list_depth(&self, list: &str) -> Option<usize> {
         let mut depths = self
             .lists
@@ -176,14 +176,14 @@ impl SampleField {
         depths.find(|depth| self.names()[..*depth].join(".") == list)
     }
 
-    /// The field as a member of `alias`, which stands for an element of that list.
+    /// The field as an expression, starting from `alias`, which names an element of `list`.
     pub(crate) fn spelling_in(&self, alias: &str, list: &str) -> String {
         let depth = self.list_depth(list).unwrap_or(0);
         self.spelling_from(self.unnested + depth, alias.to_owned())
     }
 
-    /// The joins that unnest its lists after the first `depth` names, for which `alias` stands, and
-    /// the field's name then.
+    /// The `CROSS JOIN UNNEST` clauses for the field's enclosing lists, and its name after those
+    /// joins. `alias` replaces the first `depth` names of its path.
     pub(crate) fn unnest_clauses(&self, depth: usize, alias: &str) -> (String, String) {
         let (mut clauses, mut path) = (String::new(), alias.to_owned());
         for (at, name) in self.names.iter().enumerate().skip(self.unnested + depth) {
@@ -197,12 +197,12 @@ impl SampleField {
         (clauses, path)
     }
 
-    /// The field as an expression. It takes the first element of each list on its way.
+    /// The field as an expression, which selects the first element of each enclosing list.
     pub fn spelling(&self) -> String {
         self.spelling_from(self.unnested, String::new())
     }
 
-    /// Appends the names from the one at `first` on.
+    /// Appends the field's path to `text`, starting at `names[first]`.
     fn spelling_from(&self, first: usize, mut text: String) -> String {
         for (at, name) in self.names.iter().enumerate().skip(first) {
             for _ in self
@@ -226,7 +226,7 @@ fn spelling(names: &[String]) -> String {
     text
 }
 
-/// A key with dots needs no quotes, since a path finds it.
+/// Appends `name` to a path, quoted if necessary. Dots need no quotes: paths match dotted keys.
 fn push_name(path: &mut String, name: &str) {
     let is_plain = |part: &str| {
         let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';

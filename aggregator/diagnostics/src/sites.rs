@@ -1,8 +1,8 @@
 //! Lists the places where a job evaluates expressions, and computes their values in the samples.
 //!
-//! A sample record reaches a node of a tree alone: it passes every condition, and the other side of
-//! a join is NULL. So an expression has sample values wherever it stands, unless it needs the
-//! columns of two records, or an aggregate that is not the value of one record.
+//! Each sample record goes through the tree on its own: it passes every condition, and the other
+//! side of a join is NULL. So an expression at any node has sample values, unless it needs the
+//! columns of two records, or an aggregate whose result is not one record's value.
 
 use streamgauge_aggregates::accumulator::{AggregateFunction, Position};
 use streamgauge_common::value::Value;
@@ -18,27 +18,28 @@ use streamgauge_physical_plan::tree::{
     self, Calc, Kind, Loaded, Output, OverCall, Partials, SortKey, TableOrigin, Tree,
 };
 
-/// Gives the values that a part of an expression has in the samples, without NULL.
+/// Returns the non-NULL values that a subexpression has in the samples.
 pub type Sampler<'s> = &'s dyn Fn(&Node) -> Vec<Value<'static>>;
 
-/// The expressions over the rows of one place. The names are those of columns or clauses.
+/// The expressions evaluated at one input or node, each with the name of its column or clause.
 pub(crate) struct Site<'p> {
     pub place: Place,
     /// The conjuncts of `where`.
     pub conditions: Vec<&'p Expression>,
-    /// This one is over the results of the place.
+    /// The `having` condition, which is evaluated on the results rather than the input rows.
     pub having: Option<&'p Expression>,
     /// The sort keys, and the arguments whose least or greatest value an aggregate takes.
     pub ordered: Vec<(&'p str, &'p Expression)>,
-    /// The names among them that are a `min` or a `max`, to which `-` and its like lose.
+    /// The names in `ordered` of `min` and `max` calls, which prefer any value to a placeholder
+    /// such as `-`.
     pub extremes: Vec<&'p str>,
-    /// The values that are matched by their bytes: each that of a key, or both sides of a join.
+    /// The keys that are compared by their bytes: one expression each, or two for a join key.
     pub keys: Vec<(&'p str, Vec<&'p Expression>)>,
     /// All expressions over the rows, including the conditions.
     pub expressions: Vec<(&'p str, &'p Expression)>,
     /// The expressions over the results of an aggregation, or over the events of a match.
     pub derived: Vec<(&'p str, &'p Expression)>,
-    /// By slot of those: the expression over the rows of which it has one value.
+    /// For each slot that `derived` reads: the row expression whose value it holds, if any.
     sources: Vec<Option<&'p Expression>>,
 }
 
@@ -83,8 +84,8 @@ pub(crate) fn sites(plan: &Plan) -> Vec<Site<'_>> {
     sites
 }
 
-/// True if some value of the job is written to be NULL for some rows. The final aggregation of a
-/// flat query counts only `with_results`.
+/// True if the job has a value that is NULL for some rows by design, as with FILTER or CASE. The
+/// final aggregation of a flat query is considered only if `with_results` is set.
 pub fn has_conditional_values(plan: &Plan, with_results: bool) -> bool {
     let is_conditional = |site: &Site<'_>| {
         let mut all = site.expressions.iter().chain(&site.derived);
@@ -124,7 +125,7 @@ impl<'p> Site<'p> {
         }
     }
 
-    /// The node over the rows whose values a field of a derived expression has.
+    /// For a field of a derived expression: the row expression from which it takes its value.
     pub fn source_of(&self, node: &Node) -> Option<&'p Node> {
         match node {
             Node::Field { slot, .. } => Some(&self.sources.get(*slot).copied()??.node),
@@ -179,7 +180,8 @@ impl<'p> Site<'p> {
             }
             Kind::Join(join) => {
                 site.add("on", &join.residual.0);
-                // The optimizer moves the conditions above an inner join into it.
+                // Treat an inner join's residual as a filter: the optimizer pushes conditions into
+                // it.
                 let is_filter = join.kind == JoinKind::Inner;
                 site.conditions
                     .extend(join.residual.0.iter().filter(|_| is_filter));
@@ -272,7 +274,7 @@ fn ordered_by<'p>(
     }
 }
 
-/// [`Site::sources`] for the window, the groups, the columns and the inner aggregates of a result.
+/// Builds [`Site::sources`]: the window columns, groups, result columns and inner aggregates.
 fn sources_of<'p>(
     group_by: &'p [GroupColumn],
     aggregates: &'p [Aggregate],
@@ -294,7 +296,7 @@ fn sources_of<'p>(
     sources
 }
 
-/// The values that a part of an expression at this place has in the samples, without NULL.
+/// The non-NULL values that the subexpression `node` at `place` has in the samples.
 pub(crate) fn sample_values(
     plan: &Plan,
     observed: &Observed,
@@ -324,7 +326,7 @@ pub(crate) fn values_in<'s>(
                 (Place::Node(at), _, Some(tree)) => {
                     visit_in_tree(tree, at, input, record, &mut visit);
                 }
-                // Such a filter is over the columns of the tree's only node.
+                // A filter on an input refers to the columns of the tree's only node.
                 (_, _, Some(tree)) if tree.inputs.iter().any(|it| !it.filter.is_empty()) => {
                     visit_in_tree(tree, 0, input, record, &mut visit);
                 }
@@ -336,7 +338,7 @@ pub(crate) fn values_in<'s>(
     values
 }
 
-/// Returns `None` if the record does not reach the node `target`.
+/// Passes a record up the tree, and visits it at node `target`. `None` if it does not get there.
 fn visit_in_tree(
     tree: &Tree,
     target: usize,
@@ -383,7 +385,7 @@ fn visit_in_tree(
     None
 }
 
-/// The first columns that a node emits for a row. It computes the others from several rows.
+/// The leading columns that a node emits for one row. Its other columns need several rows.
 fn passed_on(node: &tree::Node, row: &Loaded<'_>) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     match &node.kind {
@@ -409,7 +411,7 @@ fn projected(calc: &Calc, row: &Loaded<'_>) -> Vec<u8> {
     out
 }
 
-/// The result of an aggregation for one row, with NULL for all that it computes.
+/// An aggregation's result for one row. Columns that do not just pick a value are NULL.
 fn result_of(of: &Aggregation, row: &Row<'_>) -> Vec<u8> {
     let width = WINDOW_COLUMNS.len() + of.group_by.len() + of.results.columns.len();
     let sources = sources_of(&of.group_by, &of.aggregates, &of.results);

@@ -1,9 +1,8 @@
-//! Finds texts that are ordered by the alphabet although they may stand for numbers or times, such
-//! as
-//! `"9 ms"` and `"03/02/2026"`. Only their author knows how to read them.
+//! Finds strings that are ordered alphabetically although they may represent numbers or times, such
+//! as `"9 ms"` and `"03/02/2026"`. Only the user can specify how to parse them.
 //!
-//! [`Order::warning`] is the rule for all orders. Keys stay texts, even if they spell the same
-//! time.
+//! [`Order::warning`] checks every kind of ordering. Keys are compared as strings, even if they
+//! represent the same time.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::diagnostic::shortened;
@@ -22,20 +21,20 @@ use streamgauge_physical_plan::tree::Kind;
 use crate::sites::{Sampler, sample_values, sites};
 use crate::{Warning, WarningKind};
 
-/// The most times of one field that are compared with each other.
+/// The maximum number of times per field that are compared with each other.
 const TIMES_MAX: usize = 32;
-/// The most different texts, such as `-`, that a column of numbers has in place of a number.
+/// A column counts as numeric if it has at most this many distinct placeholders, such as `-`.
 const PLACEHOLDERS_MAX: usize = 2;
 
-/// A place where values are ordered.
+/// A comparison or sort, with the sample values of its operands.
 struct Order<'o> {
-    /// The column, or the part of the declaration.
+    /// The name of the column or clause, for the warning's text.
     place: &'o str,
-    /// The names of the operands that are no literals.
+    /// The names of the operands that are not literals.
     fields: Vec<&'o str>,
     /// The values of each operand.
     values: Vec<Vec<Value<'static>>>,
-    /// True if no value that is missing here has another form.
+    /// True if `values` has an example of every form that occurs, rather than just a sample.
     is_complete: bool,
 }
 
@@ -66,7 +65,7 @@ pub(crate) fn in_node(place: &str, node: &Node, sample: Sampler<'_>) -> Option<W
     ordered(place, &operands, sample)
 }
 
-/// The warning for operands that are compared with each other, or for one whose values are.
+/// The warning for operands that are compared with each other, or for a single sorted operand.
 pub fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> Option<Warning> {
     let fields = operands.iter().filter(|it| !matches!(it, Node::Literal(_)));
     let fields = Vec::from_iter(fields.map(|field| name_of(field).unwrap_or("…")));
@@ -98,7 +97,7 @@ pub fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> Option<W
     order.warning()
 }
 
-/// The warning for a version whose state has numeric texts in alphabetical order.
+/// The warning for a job version with old state, which orders numeric strings alphabetically.
 pub(crate) fn in_old_order(
     plan: &Plan,
     place: &str,
@@ -117,7 +116,7 @@ pub(crate) fn in_old_order(
     })
 }
 
-/// True if the operand has a type, or is a text that its author wants to be one.
+/// True if the operand's order is intentional: it has a type, or is clearly meant as a string.
 fn has_chosen_order(operand: &Node) -> bool {
     let declared = operand.declared_type();
     match operand {
@@ -145,7 +144,7 @@ fn elements(array: &Value<'_>) -> Vec<Value<'static>> {
 #[derive(Clone, Debug, Default)]
 pub struct SortedValues {
     examples: Vec<(Form, Value<'static>)>,
-    /// The first few different texts that spell neither a number nor a time.
+    /// The first few distinct strings that parse as neither a number nor a time.
     words: Vec<Value<'static>>,
 }
 
@@ -172,7 +171,7 @@ fn word(text: &str) -> Value<'static> {
 }
 
 impl SortedValues {
-    /// `is_time` says that the value spells a time. Returns false unless it is a new example.
+    /// Keeps `value` and returns true if it is a new example. `is_time` is true if it is a time.
     pub fn add(&mut self, value: &Value<'_>, is_time: bool) -> bool {
         let is_new = self.lacks(value, is_time);
         match (is_new.then(|| Form::of(value, is_time)), value) {
@@ -198,7 +197,7 @@ impl SortedValues {
         }
     }
 
-    /// `field` is the name of the key, if it has one.
+    /// The warning about the order of these values, if any. `field` is the sort key's name.
     pub fn warning(&self, field: Option<&str>) -> Option<Warning> {
         let examples = self.examples.iter().map(|(_, example)| example);
         let examples = examples.filter(|_| self.words.len() <= PLACEHOLDERS_MAX);
@@ -231,7 +230,7 @@ impl Order<'_> {
         self.values.iter().flat_map(|values| texts_in(values))
     }
 
-    /// Such as `cast(a as double) and cast(b as double)`.
+    /// Wraps each field in `before` and `after`, as in `cast(a as double) and cast(b as double)`.
     fn rewritten(&self, before: &str, after: &str) -> String {
         let all = self.fields.iter().map(|it| format!("{before}{it}{after}"));
         Vec::from_iter(all).join(" and ")
@@ -243,7 +242,7 @@ impl Order<'_> {
             .all()
             .filter(is_text)
             .find(|it| it.instant().is_some())?;
-        // A comparison of two operands reads a number as a time.
+        // Check numbers only for a single operand: a comparison already reads a number as a time.
         let mut epochs = self
             .all()
             .filter(|it| is_text(it) || self.values.len() == 1);
@@ -275,7 +274,8 @@ impl Order<'_> {
         Some(("times as texts", advice))
     }
 
-    /// A job sorts PostgreSQL's `infinity` as the last time, and times after all other texts.
+    /// Finds a word that a job sorts before the string `infinity`, against the alphabet. A job
+    /// treats that string as PostgreSQL's last time, and sorts times after all other strings.
     fn infinity_among_words(&self) -> Option<(&'static str, String)> {
         let is_sorted_by_job = self.place == "ORDER BY" && !self.is_complete;
         let infinity = self
@@ -289,7 +289,8 @@ impl Order<'_> {
         ))
     }
 
-    /// Any text is greater than any number, so one placeholder is the maximum of a whole window.
+    /// Finds a string among numbers. Strings sort above all numbers, so a single placeholder
+    /// becomes the maximum of a whole window.
     fn text_among_numbers(&self) -> Option<(&'static str, String)> {
         let [values] = &self.values[..] else {
             return None;
@@ -307,7 +308,7 @@ impl Order<'_> {
         Some(("numbers with texts", advice))
     }
 
-    /// Numbers with a unit or a comma, which `cast` does not read.
+    /// Finds numbers with a unit, a currency or a comma, which `cast` cannot parse.
     fn numbers_that_need_reading(&self) -> Option<(&'static str, String)> {
         let needs_reading =
             |text: &str| has_unit(text) || is_amount(text) || is_number_with_comma(text);
@@ -350,7 +351,7 @@ fn texts_in<'v>(values: &'v [Value<'static>]) -> impl Iterator<Item = &'v str> {
     })
 }
 
-/// True if all texts that spell no numbers stand for a missing value.
+/// True if every non-numeric string is a common placeholder for a missing value.
 fn has_only_placeholders(values: &[Value<'static>]) -> bool {
     let is_usual =
         |word: &str| is_placeholder(word) || matches!(word, "" | "unknown" | "unavailable");
@@ -364,7 +365,7 @@ fn is_amount(text: &str) -> bool {
         && read_number(&text.replace(CURRENCIES, "").replace([',', '.', ' '], "")).is_some()
 }
 
-/// The field that an operand is, perhaps under an aggregate's FILTER.
+/// The name of the field that an operand reads directly, or under an aggregate's FILTER.
 pub(crate) fn name_of(node: &Node) -> Option<&str> {
     match node.as_written() {
         Node::Field { name, .. } => Some(name),
@@ -373,9 +374,9 @@ pub(crate) fn name_of(node: &Node) -> Option<&str> {
     }
 }
 
-/// A warning for each key that has times in several spellings.
+/// A warning for each key whose sample values are times in different formats.
 pub(crate) fn times_as_keys(plan: &Plan, observed: &Observed) -> Vec<Warning> {
-    // The signs between the digits of an ISO time, without those of its fraction.
+    // `signs` keeps the separators of an ISO time, except for the dot of its fraction.
     let signs = |text: &str| text.replace(|it: char| it.is_ascii_digit() || it == '.', "");
     let mut warnings = Vec::new();
     for site in sites(plan) {

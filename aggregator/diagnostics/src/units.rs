@@ -1,5 +1,5 @@
-//! Finds epoch times that are taken for milliseconds although they have another unit: those of
-//! declared columns, and the timestamps of records.
+//! Finds epoch times that are read as milliseconds although they have another unit, in declared
+//! columns and in record timestamps.
 
 use streamgauge_common::timestamp::{Epoch, Unit};
 use streamgauge_logical_plan::expression::{CastTarget, Node, Parameter, Returns, TimeForm};
@@ -10,7 +10,7 @@ use crate::sites::Sampler;
 use crate::texts::name_of;
 use crate::{Warning, WarningKind};
 
-/// The warning for a job that goes by record timestamps which a producer has set in seconds.
+/// The warning for a job whose event time is the record timestamp, if that is in seconds.
 pub(crate) fn in_timestamps(plan: &Plan, observed: &Observed) -> Option<Warning> {
     let goes_by_them = matches!(plan.event_time, EventTime::Record) && plan.can_be_late();
     let seconds = (observed.samples.iter().find_map(|it| it.seconds)).filter(|_| goes_by_them)?;
@@ -22,7 +22,7 @@ pub(crate) fn in_timestamps(plan: &Plan, observed: &Observed) -> Option<Warning>
     Some(Warning::new(WarningKind::MisreadValues, summary, &advice))
 }
 
-/// The warning for a call whose time is such a number in the samples.
+/// The warning for a call whose time argument has sampled epoch values in a unit other than ms.
 pub(crate) fn in_node(place: &str, node: &Node, sample: Sampler<'_>) -> Option<Warning> {
     let Node::Call(call) = node else {
         return None;
@@ -51,7 +51,7 @@ pub(crate) fn in_node(place: &str, node: &Node, sample: Sampler<'_>) -> Option<W
     Some(Warning::new(WarningKind::MisreadValues, summary, &advice))
 }
 
-/// The warning for the date of a number such as 20260101, or of a spreadsheet's 46085.
+/// The warning for casting a number such as 20260101, or a spreadsheet's 46085, to a date.
 pub(crate) fn in_date(place: &str, node: &Node, sample: Sampler<'_>) -> Option<Warning> {
     const FIRST_DAY_MS: std::ops::Range<f64> = 1.0..86_400_000.0;
     let Node::Call(call) = node else {

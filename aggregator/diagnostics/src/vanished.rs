@@ -1,7 +1,7 @@
 //! Finds the fields that a job's records nearly always had and now all lack, as after a rename.
 //!
-//! This goes by the sample records, so it costs the fold nothing. A field that returns has its
-//! absence counted against it, and so becomes optional.
+//! Only the sample records are checked, so aggregation is not slowed down. If a field returns, its
+//! absence stays in its history, so that it then counts as optional.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,7 +17,7 @@ use streamgauge_stream::combine::CombinerCounters;
 use crate::fields::{listing, paths};
 use crate::{InputHealth, SampleField, Warning, WarningKind, fields_of, sample_as_json};
 
-/// With these, a declaration says that it expects a field to be absent.
+/// A field that is used with one of these is expected to be absent at times, and is not watched.
 const NULL_TESTS: [&str; 4] = ["COALESCE(", "IFNULL(", "IS NULL", "IS NOT NULL"];
 
 /// Which of a job's fields its sample records have.
@@ -31,20 +31,20 @@ pub struct SampledFields {
 #[derive(Debug, Default)]
 struct Input {
     decoded: u64,
-    /// Each field as the declaration has it, and whether `where` reads it.
+    /// Each watched field as written in the declaration, and whether `where` reads it.
     fields: Vec<(String, bool)>,
-    /// The oldest first: a hash of the record, and whether it has each field.
+    /// For each sample, oldest first: a hash of the record, and whether it has each of `fields`.
     samples: Vec<(u64, Vec<bool>)>,
     /// The fields of the newest sample, if it lacks a watched one.
     newest: Vec<SampleField>,
-    /// Their names, once a warning has shown them.
+    /// The hint that lists the fields in `newest`, built when a warning first needs it.
     listing: OnceLock<String>,
 }
 
 impl SampledFields {
-    /// This decodes the job's fields of the samples again, so call it about once a second at most.
+    /// Decodes the samples again to check their fields, so call it at most about once a second.
     pub fn new(plan: &Plan, counters: &CombinerCounters) -> SampledFields {
-        // In results, a NULL column is an ordinary value.
+        // Watch nothing in a job that reads results, where a NULL column is an ordinary value.
         if plan.rules.is_some() || plan.latest.is_some() {
             return SampledFields::default();
         }
@@ -57,7 +57,7 @@ impl SampledFields {
                 ..Input::default()
             };
             let mut slots = Vec::new();
-            // A table has no time, and its latest changes do not stand for its rows.
+            // Skip tables, which have no `time`: their latest changes do not represent all rows.
             let is_needed = |path| time.is_some() && !plan.is_optional_for_histograms(path);
             for (slot, path) in paths(decoder).filter(|(_, path)| is_needed(path)) {
                 let name = &names_in(path).last().unwrap_or_default();
@@ -71,7 +71,8 @@ impl SampledFields {
             }
             let mut lacking = None;
             for sample in observed.samples.iter().filter(|it| it.input() == at) {
-                // A readable record has no row if it lacks the list to unnest.
+                // A readable record without the list to unnest has no row, so all fields are
+                // absent.
                 let lacks_list =
                     || !source.unnest.is_empty() && sample_as_json(plan, sample).is_some();
                 let has = presence(plan, sample, &slots);
@@ -79,7 +80,7 @@ impl SampledFields {
                 else {
                     continue;
                 };
-                // A record that `where` leaves out needs no other field.
+                // Skip a record that `where` filters out, since it need not have the other fields.
                 let has_where = input
                     .fields
                     .iter()
@@ -136,7 +137,7 @@ fn is_left_out(plan: &Plan, sample: &Sample) -> bool {
 #[derive(Debug, Default)]
 pub struct VanishedFields {
     before: SampledFields,
-    /// By input and field.
+    /// The presence history of each field, keyed by input index and field name.
     histories: BTreeMap<(usize, String), Streak>,
 }
 
@@ -144,7 +145,7 @@ impl VanishedFields {
     pub fn note(&mut self, sampled: SampledFields, now_ms: i64) {
         let records = sampled.records.saturating_sub(self.before.records);
         let filtered = sampled.filtered.saturating_sub(self.before.filtered);
-        // Records that `where` leaves out need no other field.
+        // If `where` filtered out all new records, only the fields that it reads can be missing.
         let are_left_out = records > 0 && filtered >= records;
         for (at, input) in sampled.inputs.iter().enumerate() {
             let before = self.before.inputs.get(at);
@@ -154,7 +155,7 @@ impl VanishedFields {
             let known = before.into_iter().flat_map(|before| &before.samples);
             let known: BTreeSet<u64> = known.map(|(hash, _)| *hash).collect();
             for (index, (hash, has)) in input.samples.iter().enumerate() {
-                // The newest counts anyway, since a sender may repeat a record.
+                // Skip samples already counted, except the newest: a producer may repeat a record.
                 if known.contains(hash) && index + 1 < input.samples.len() {
                     continue;
                 }
@@ -172,7 +173,7 @@ impl VanishedFields {
         self.before = sampled;
     }
 
-    /// Each watched field: `Blind` if it has vanished, and `Sees` if its latest sample has it.
+    /// The health of each watched field: `Blind` if it vanished, `Sees` if its last sample has it.
     pub fn input_healths(&self) -> impl Iterator<Item = (&str, InputHealth)> {
         let inputs = self.before.inputs.iter().enumerate();
         inputs.flat_map(move |(at, input)| {

@@ -1,4 +1,4 @@
-//! Translates the operators over whole arrays. As an operand, an array has strings in an export.
+//! Translates the operators on whole arrays. In an export, an array operand holds strings.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::expr::{Expr, SqlType, TypeKind};
@@ -10,7 +10,7 @@ use crate::expression::{Translator, Type, Typed, cast_target};
 const NO_NESTED: &str = "arrays of arrays, maps or rows are not exported as operands";
 
 impl Translator<'_> {
-    /// `left || right`. Where `wanted` is a text, the job concatenates the texts of arrays.
+    /// Translates `left || right`. If `wanted` is text, arrays are concatenated as strings.
     pub fn concatenation(
         &mut self,
         left: &Expr,
@@ -50,7 +50,7 @@ impl Translator<'_> {
         Ok(typed)
     }
 
-    /// `cast` is CAST or TRY_CAST. For an invalid element, Flink's TRY_CAST can give 0.
+    /// Translates CAST of an array. Rejects TRY_CAST, which in Flink can give 0 for a bad element.
     pub fn cast_of_array(
         &mut self,
         cast: &str,
@@ -69,7 +69,7 @@ impl Translator<'_> {
         Ok((format!("CAST({sql} AS {})", found.of_results()), found))
     }
 
-    /// `value operator ANY(array)`, which holds if it holds for the least or the greatest element.
+    /// Translates `value operator ANY(array)` by comparing with the least or the greatest element.
     pub fn compare_any(
         &mut self,
         value: &Expr,
@@ -116,7 +116,7 @@ impl Type {
         self.of_results().starts_with("ARRAY")
     }
 
-    /// The type of an array with such elements.
+    /// The array type whose elements have this type.
     pub fn in_array(self) -> Type {
         match self {
             Type::Boolean => Type::Collection("ARRAY<BOOLEAN>"),

@@ -1,4 +1,4 @@
-//! Translates the calls of scalar functions by their entries in the table.
+//! Translates calls of scalar functions, using their entries in the function table.
 
 use streamgauge_common::expr::Expr;
 use streamgauge_logical_plan::expression::{
@@ -9,11 +9,11 @@ use crate::expression::{Translator, Type, Typed, cast_target, text_of};
 use crate::time::width_of;
 use crate::{literal, regex};
 
-/// The longest translation of a call. Some repeat their arguments, so nested ones multiply.
+/// The size limit for a translated call. Some repeat their arguments, so nesting multiplies it.
 const CALL_BYTES_MAX: usize = 1 << 20;
 
 impl Translator<'_> {
-    /// A call whose result is no time. `times` are its arguments that are, as TIMESTAMPs.
+    /// Translates a call that does not return a time. `times` has its time arguments as TIMESTAMPs.
     pub fn scalar(
         &mut self,
         call: &Invocation,
@@ -101,7 +101,7 @@ impl Translator<'_> {
                 None => self.argument(parameter, argument)?,
             });
         }
-        // Flink computes such a difference in whole seconds.
+        // Reject this unit, since Flink computes the difference only in whole seconds.
         if function.name() == "timestampdiff" && all.first().is_some_and(|it| it == "MILLISECOND") {
             return Err("timestampdiff in MILLISECOND is not exported".to_owned());
         }
@@ -213,8 +213,8 @@ pub(crate) fn within_bytes(function: &str, sql: &str) -> Result<(), String> {
     }
 }
 
-/// False for a pattern of strftime, for one with a zone, which Flink reads and then ignores, and
-/// for one without a year, where Flink takes 1970.
+/// True if Flink parses times with `format` as a job does. False for a strftime pattern, for one
+/// with a zone, which Flink ignores, and for one without a year, where Flink assumes 1970.
 fn reads_alike(format: &str) -> bool {
     has_letter(format, &['y', 'u', 'Y']) && !format.contains('%') && !has_zone(format)
 }

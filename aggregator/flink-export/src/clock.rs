@@ -1,5 +1,5 @@
-//! A time in Flink's SQL, and its conversions between UTC and the clocks of a zone. Zones are SQL
-//! expressions too.
+//! Times in Flink SQL, and their conversion between UTC and local time. Zones are SQL expressions
+//! too.
 
 use streamgauge_logical_plan::expression::Invocation;
 
@@ -9,24 +9,24 @@ pub(crate) const UTC: &str = "'UTC'";
 const FORMAT: &str = "'yyyy-MM-dd HH:mm:ss.SSS'";
 
 pub(crate) struct Time {
-    /// A TIMESTAMP.
+    /// The SQL expression, of type TIMESTAMP.
     pub written: String,
     pub clock: Clock,
 }
 
-/// The meaning of the TIMESTAMP of a time.
+/// Whether a time's TIMESTAMP is in UTC or a wall-clock time.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Clock {
-    /// An instant.
+    /// An instant, in UTC.
     Utc,
-    /// A time without an offset.
+    /// A wall-clock time, without an offset.
     Wall,
-    /// The latter in the rows in which this condition is true.
+    /// A wall-clock time in the rows where this SQL condition is true, and an instant otherwise.
     WallIf(String),
 }
 
 impl Clock {
-    /// One of two expressions: that for a wall-clock time, or that for an instant.
+    /// Returns SQL that yields `of_wall` for a wall-clock time, and `of_utc` for an instant.
     pub fn choose(&self, of_wall: &str, of_utc: &str) -> String {
         match self {
             Clock::Utc => of_utc.to_owned(),
@@ -68,7 +68,7 @@ impl Time {
         }
     }
 
-    /// The time in UTC. One that the clocks of the zone show twice is the later one.
+    /// The time in UTC. A local time that occurs twice in the zone maps to the later instant.
     pub fn instant(&self, zone: Option<&str>) -> String {
         match zone.filter(|_| self.clock != Clock::Utc) {
             Some(zone) => self.converted(&self.clock.choose(zone, UTC), UTC),
@@ -76,13 +76,13 @@ impl Time {
         }
     }
 
-    /// A TIMESTAMP_LTZ. A time that the clocks of the zone show twice is the earlier one.
+    /// The time as a TIMESTAMP_LTZ. A local time that occurs twice maps to the earlier instant.
     pub fn first_instant(&self, zone: &str) -> String {
         let (time, zone) = (&self.written, self.clock.choose(zone, UTC));
         format!("TO_TIMESTAMP_LTZ(DATE_FORMAT({time}, {FORMAT}), {FORMAT}, {zone})")
     }
 
-    /// An instant becomes a wall-clock time, and the reverse.
+    /// `AT TIME ZONE`: converts an instant to a wall-clock time, or the reverse.
     pub fn at_time_zone(&self, zone: &str) -> Time {
         let (from, to) = (self.clock.choose(zone, UTC), self.clock.choose(UTC, zone));
         Time {
@@ -95,19 +95,19 @@ impl Time {
         }
     }
 
-    /// The text that results have.
+    /// Formats the time as it appears in a job's results.
     pub fn text(&self) -> String {
         let time = &self.written;
         let of_wall = format!(r"REGEXP_REPLACE(DATE_FORMAT({time}, {FORMAT}), '\.?0*$', '')");
         self.clock.choose(&of_wall, &utc_text(time))
     }
 
-    /// Refuses the result of a call if it is too long.
+    /// Returns this time, or an error about `call` if its SQL exceeds the size limit.
     pub fn within_bound(self, call: &Invocation) -> Result<Time, String> {
         within_bound(call, &self.written).map(|()| self)
     }
 
-    /// CONVERT_TZ takes only whole seconds.
+    /// Converts between zones. CONVERT_TZ takes only whole seconds, so the fraction is appended.
     fn converted(&self, from: &str, to: &str) -> String {
         let time = &self.written;
         format!(
@@ -117,7 +117,7 @@ impl Time {
     }
 }
 
-/// A TIMESTAMP in UTC as the text that results have.
+/// Formats a TIMESTAMP in UTC as it appears in a job's results.
 pub(crate) fn utc_text(time: &str) -> String {
     format!("DATE_FORMAT({time}, 'yyyy-MM-dd''T''HH:mm:ss.SSS''Z''')")
 }

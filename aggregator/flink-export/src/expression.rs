@@ -1,4 +1,4 @@
-//! Translates expressions, and learns the types of their fields.
+//! Translates expressions, and infers the types of their fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,14 +28,14 @@ use crate::{ExportOptions, literal, quoted};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Type {
     Unknown,
-    /// Not known either, but compared by size, so probably a number.
+    /// Unknown, but used in an ordering comparison, so probably a number.
     Ordered,
     Boolean,
     Text,
     Bytes,
     List,
     Map,
-    /// The result of an aggregate that is no array or map of strings, by its name in Flink.
+    /// An aggregate's collection result other than `List` or `Map`, with its type name in Flink.
     Collection(&'static str),
     Whole,
     Decimal,
@@ -44,7 +44,7 @@ pub enum Type {
 
 pub(crate) type Typed = (String, Type);
 
-/// The meaning of names.
+/// What the names in an expression refer to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     Record,
@@ -54,46 +54,46 @@ pub(crate) enum Scope {
     Match(Option<usize>),
 }
 
-/// A field: the number of its input, and its path. The record's own columns begin with `$`.
+/// A field's input index and path. The names of metadata columns begin with `$`.
 pub(crate) type FieldName = (usize, Vec<String>);
 
 pub(crate) struct Translator<'d> {
     pub job: &'d Declaration,
     pub options: &'d ExportOptions,
-    /// The zone of Flink's session, which is that of the windows.
+    /// The time zone of Flink's session, which all windows use.
     pub time_zone: &'d str,
     pub inputs: Vec<Input<'d>>,
     /// The operators, each before its inputs.
     pub nodes: Vec<Node<'d>>,
-    /// The one whose expressions are being translated.
+    /// The index in `nodes` of the operator whose expressions are being translated.
     pub site: Option<usize>,
     pub expansions: Vec<Expansion>,
     pub naming: Naming,
     pub scope: Scope,
     pub fields: BTreeMap<FieldName, Type>,
-    /// The fields whose use says nothing certain about their types.
+    /// The fields whose types were guessed, because their uses do not determine them.
     pub guessed: BTreeSet<FieldName>,
-    /// The guessed fields that may be numbers or times, each with its type.
+    /// The guessed fields that may be numbers or times, each as its path and guessed type.
     pub ordered: BTreeSet<String>,
     pub viewed: Viewed,
-    /// The columns of views that are time fields with a unit.
+    /// The view columns that hold numeric time fields, with their units.
     pub time_numbers: BTreeMap<String, Unit>,
-    /// Those that are time fields with texts, and the zone in which these are read.
+    /// The view columns that hold string time fields, with the zone in which they are parsed.
     pub local_times: BTreeMap<String, String>,
-    /// The differences from Flink that the translated expressions have.
+    /// Notes for the user on how the translated expressions behave differently in Flink.
     pub notes: BTreeSet<&'static str>,
 }
 
 /// The operands that an aggregation or a pattern takes from the view of the records.
 #[derive(Default)]
 pub(crate) struct Viewed {
-    /// Expressions over records.
+    /// Expressions over records. The one at index n becomes the view's column `$n`.
     pub columns: IndexSet<String>,
-    /// The numbers of the columns that are readings of counters.
+    /// The indices in `columns` of the counter readings.
     pub counters: BTreeSet<usize>,
-    /// In OVER, the frame of the call that is being written.
+    /// In OVER, the frame of the call that is being translated.
     pub framing: Option<Framing>,
-    /// In an OVER that is written as a join, the condition for the rows of that frame.
+    /// If OVER is translated to a join, the condition that selects the rows of the call's frame.
     pub joined_frame: Option<&'static str>,
 }
 
@@ -149,7 +149,7 @@ impl<'d> Translator<'d> {
         Ok(self.typed(expr, wanted)?.0)
     }
 
-    /// Translates expressions that have the same type.
+    /// Translates expressions that must have the same type, and returns that type with them.
     pub fn alike(&mut self, all: &[&Expr], wanted: Type) -> Result<(Vec<String>, Type), String> {
         if let Some(times) = self.mixed_times(all)? {
             return Ok((times, Type::Text));
@@ -180,8 +180,8 @@ impl<'d> Translator<'d> {
         Ok((translated, common))
     }
 
-    /// Translates the operands of a comparison. Flink compares times as texts here, so each time
-    /// literal gets the spelling of event times and window bounds.
+    /// Translates the operands of a comparison. Flink compares times as strings here, so each time
+    /// literal is rewritten in the format of event times and window bounds.
     fn compared(&mut self, all: &[&Expr], wanted: Type) -> Result<Vec<String>, String> {
         if are_computed_times(all) {
             return all.iter().map(|expr| self.timestamp(expr)).collect();
@@ -412,7 +412,7 @@ impl<'d> Translator<'d> {
             Divide if common == Type::Whole && self.has_types() => {
                 (format!("({left} / NULLIF({right}, 0))"), Type::Whole)
             }
-            // Flink would cut the quotient of whole numbers, and round that of wide decimals.
+            // Divide as DOUBLE: Flink would truncate for integers, and round for wide decimals.
             Divide => (
                 format!("(CAST({left} AS DOUBLE) / NULLIF({right}, 0))"),
                 Type::Double,
@@ -524,14 +524,15 @@ impl<'d> Translator<'d> {
         let Some(column) = aggregate.group_by.iter().find(is_named) else {
             return Ok(self.bound_text(name));
         };
-        // The use teaches the type, but the operand must be the one of GROUP BY.
+        // Translate once to infer the type from this use, then again to match GROUP BY exactly.
         self.text(&column.expression, Scope::Record, wanted)?;
         let (sql, found) = self.text(&column.expression, Scope::Record, Type::Unknown)?;
         Ok((self.view(sql), found))
     }
 }
 
-/// The text of a string literal. Never export its canonical text, which leaves some quotes single.
+/// The value of a string literal. Never export its canonical text, which does not escape all
+/// quotes.
 pub(crate) fn text_of(expr: &Expr) -> Result<&str, String> {
     expr.unnested()
         .as_text()
@@ -549,7 +550,7 @@ fn like_pattern(
     Ok(texts.collect::<Result<Vec<_>, String>>()?.join(" ESCAPE "))
 }
 
-/// Casts a text that is used as a number.
+/// Casts a string to a decimal if a number is wanted. Other values are returned unchanged.
 fn converted((sql, found): Typed, wanted: Type) -> Typed {
     if found != Type::Text || wanted < Type::Whole {
         return (sql, found);

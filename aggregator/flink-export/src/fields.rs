@@ -6,7 +6,7 @@ use crate::expression::{FieldName, Translator, Type, Typed};
 use crate::input::{EventTime, path_sql};
 use crate::layout::Layout;
 
-/// The path that stands for the key of a record.
+/// The path that represents the key of a record.
 pub(crate) const KEY: &str = "$key";
 
 /// The type of numbers in records. The product of two of them is still exact in Flink.
@@ -60,7 +60,7 @@ impl Type {
 }
 
 impl Translator<'_> {
-    /// Notes the use of a field, and returns its value in a query.
+    /// Records a use of the field at `path` of input `at`, and returns its SQL and type.
     pub fn field(&mut self, at: usize, path: &[&str], wanted: Type) -> Result<Typed, String> {
         let path = self.inputs[at].layout.path(path);
         let sql = self.qualified(at, &path_sql(&path));
@@ -92,7 +92,7 @@ impl Translator<'_> {
             .any(|input| !input.scan.schema.types.is_empty())
     }
 
-    /// The type of a field that may have any. The first use that needs one decides.
+    /// Infers and returns the type of an untyped field. The first use that needs a type decides.
     pub fn learn(&mut self, name: FieldName, given: Option<&str>, wanted: Type) -> Type {
         let given = given.map_or(Type::Unknown, Type::named);
         let known = self.fields.entry(name).or_insert(given);
@@ -120,8 +120,8 @@ impl Translator<'_> {
         })
     }
 
-    /// Gives a type to the fields that have none: first to those that are probably numbers. Returns
-    /// false if there were none.
+    /// Guesses types for untyped fields: for those that are probably numbers or, if there are none,
+    /// for the rest. Returns false if it guessed none.
     pub fn guess_types(&mut self) -> bool {
         [(Type::Ordered, Type::Decimal), (Type::Unknown, Type::Text)]
             .into_iter()
@@ -144,7 +144,7 @@ impl Translator<'_> {
         let is_assumed = |(name, known): &(&(usize, Vec<String>), &Type)| {
             let given = match self.inputs.get(name.0) {
                 Some(input) => input.given_type(&name.1, self.options),
-                // An element of UNNEST.
+                // A field without an input belongs to an element of UNNEST.
                 None => self.options.types.get(&name.1.join(".")).cloned(),
             };
             self.guessed.contains(name) || **known == Type::Decimal && given.is_none()
@@ -184,7 +184,7 @@ impl Translator<'_> {
     }
 }
 
-/// Leaves out names such as `response_time`, which are durations as often as times.
+/// True if the name suggests a timestamp. False for `response_time`, which may be a duration.
 fn is_name_of_time(field: &str) -> bool {
     let name = field.trim_start_matches('@').to_ascii_lowercase();
     let last_word = name.rsplit('_').next().unwrap_or_default();

@@ -21,7 +21,7 @@ use crate::tree::inputs_of;
 use crate::{ExportOptions, quoted};
 
 pub(crate) struct Input<'d> {
-    /// The name in expressions.
+    /// The name by which expressions refer to this input.
     pub name: String,
     pub source: &'d Source,
     pub scan: &'d Scan,
@@ -29,7 +29,7 @@ pub(crate) struct Input<'d> {
     /// True on the right side of a temporal join.
     pub is_table: bool,
     pub time: EventTime,
-    /// The zone in which the event time is read if it has no offset.
+    /// The zone in which an event time without an offset is parsed.
     pub time_zone: Option<&'d str>,
     /// The used fields whose types the format prescribes.
     pub declared: Declared,
@@ -39,10 +39,10 @@ pub(crate) struct Input<'d> {
 
 pub(crate) enum EventTime {
     Record,
-    /// Only what does not go by this time can be exported.
+    /// Processing time. The export fails if the query depends on it.
     Processing,
     Field(Vec<String>, Option<Unit>),
-    /// An expression, and its translation into a TIMESTAMP_LTZ once there is one.
+    /// An expression, and its translation to a TIMESTAMP_LTZ, which is empty until translated.
     Computed {
         text: Scalar,
         sql: String,
@@ -119,8 +119,8 @@ impl<'d> Input<'d> {
         let Some(field) = field else {
             return Ok(EventTime::Record);
         };
-        // The timestamps of a script or in a zone may have either spelling, which Flink's formats
-        // cannot read.
+        // A time field that a script declares, or that has a zone, becomes a computed column: it
+        // may have either of two spellings, which Flink's formats cannot parse.
         let is_plain = |path: &Vec<String>| {
             unit.is_some()
                 || self.time_zone.is_none()
@@ -138,7 +138,8 @@ impl<'d> Input<'d> {
         }
     }
 
-    /// The zone of the field with this path, if it is the event time and read as a text.
+    /// The zone of the field at `path`, if that field is the event time and is parsed from a
+    /// string.
     pub fn zone_of_field(&self, path: &str) -> Option<&'d str> {
         let EventTime::Computed { text, .. } = &self.time else {
             return None;
@@ -165,7 +166,7 @@ impl<'d> Input<'d> {
         quoted(&self.name)
     }
 
-    /// `None` for a field that may have any type.
+    /// The type that the source's format prescribes for a field; `None` if it allows any type.
     pub fn stored(
         &self,
         path: &[String],
@@ -188,7 +189,7 @@ impl<'d> Input<'d> {
             .is_ok_and(|stored| stored.is_none_or(|stored| stored.found.is_some()))
     }
 
-    /// The definition of the column `$time`. Adds the field from which it is computed.
+    /// The definition of the column `$time`. Adds its source field to `fields`.
     pub fn event_time(
         &self,
         fields: &mut Declared,
@@ -226,7 +227,7 @@ impl<'d> Input<'d> {
     }
 }
 
-/// A number of units since the epoch as a time of Flink.
+/// Converts a number of `unit`s since the epoch to a TIMESTAMP_LTZ.
 pub(crate) fn time_of_number((value, found): Typed, unit: Unit) -> String {
     let number = match found {
         Type::Text => format!("TRY_CAST({value} AS DECIMAL(25, 6))"),
@@ -261,8 +262,8 @@ pub(crate) fn path_sql(path: &[String]) -> String {
     Vec::from_iter(path.iter().map(|name| quoted(name))).join(".")
 }
 
-/// True for the latest row of each key by event time. Flink takes that for a table with versions,
-/// so the topics below it are streams.
+/// True if the relation keeps the latest row of each key by event time. Flink treats that as a
+/// versioned table, so the topics below it are read as streams.
 pub(crate) fn is_versioned_view(relation: &Relation) -> bool {
     let (Operator::Rank(rank), [input]) = (&relation.operator, &relation.inputs[..]) else {
         return false;

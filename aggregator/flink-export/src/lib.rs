@@ -2,8 +2,8 @@
 //!
 //! The statement follows the job's logical plan, whichever form declared it.
 //!
-//! Flink needs a type for each field, which a declaration does not have. So the statement is
-//! written several times, and each time learns types from how the fields are used.
+//! Flink needs a type for each field, which a declaration lacks. So the statement is generated
+//! repeatedly, and each pass infers more types from how the fields are used.
 
 mod arrays;
 mod replace;
@@ -44,15 +44,15 @@ use query::{Query, RecordKey};
 const PROCESSING_TIME: &str = "time: another reader has other processing times";
 const TIME_FORMAT: &str = "time: format is not exported";
 
-/// The things that an export needs beside the declaration.
+/// The settings that an export needs in addition to the declaration.
 #[derive(Clone, Debug, Default)]
 pub struct ExportOptions {
     pub bootstrap_servers: String,
-    /// Flink's types of fields, by their paths.
+    /// The Flink types that the user has given to fields, keyed by path.
     pub types: BTreeMap<String, String>,
-    /// The schemas of the sources in Avro and Protobuf, by their topics.
+    /// The schemas of the Avro and Protobuf sources, keyed by topic.
     pub schemas: BTreeMap<String, SchemaFile>,
-    /// Where Flink looks up the schemas with which Avro records were written.
+    /// The registry in which Flink looks up the writer schemas of Avro records.
     pub schema_registry_url: String,
 }
 
@@ -84,7 +84,7 @@ pub fn to_flink(declaration: &Declaration, options: &ExportOptions) -> Result<Ex
         let known = translator.fields.clone();
         let query = translator.query(plan)?;
         translator.compute_event_times()?;
-        // Types only ever become known, so this ends.
+        // The loop terminates, since an inferred type never becomes unknown again.
         if translator.fields == known && !translator.guess_types() {
             break query;
         }
@@ -140,7 +140,7 @@ fn differences(translator: &Translator, query: &Query) -> Vec<String> {
     notes
 }
 
-/// The longest time for which the job remembers a key.
+/// The value for `table.exec.state.ttl`: the longest time for which the job retains a key.
 fn state_ttl_ms(job: &Declaration, plan: &LogicalPlan) -> Option<i64> {
     let within = plan
         .root
@@ -215,7 +215,7 @@ fn refuse_fields(job: &Declaration, plan: &LogicalPlan) -> Result<(), String> {
 
 impl fmt::Display for Export {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A carriage return ends a comment, too.
+        // Split at carriage returns too, since they also end an SQL comment.
         for line in self.notes.iter().flat_map(|note| note.split(['\n', '\r'])) {
             writeln!(out, "-- {line}")?;
         }
@@ -246,7 +246,7 @@ fn interval(milliseconds: i64) -> String {
         ("SECOND", 1_000),
     ];
     let (sign, ms) = (if milliseconds < 0 { "-" } else { "" }, milliseconds.abs());
-    // Without a precision, the leading field has two digits.
+    // Use a unit with a count below 100: without a precision, the leading field has two digits.
     match units
         .into_iter()
         .find(|(_, unit)| ms % unit == 0 && ms / unit < 100)

@@ -15,14 +15,14 @@ pub(crate) const TIME_CHARS: usize = 15;
 pub(crate) const POSITION_CHARS: usize = TIME_CHARS + 2 + 2 + 6 + 19;
 
 impl Translator<'_> {
-    /// The position of the rows that are being aggregated; `None` if Flink cannot know it.
+    /// The SQL for the position of the rows being aggregated; `None` if Flink cannot compute it.
     pub fn position(&mut self) -> Result<Option<String>, String> {
         self.site.map_or(Ok(None), |at| self.position_of_input(at))
     }
 
     pub fn position_of_record(&mut self, at: usize) -> Result<Option<String>, String> {
         let scan = self.inputs[at].scan;
-        // Flink gives the retraction of a row the metadata of the later event.
+        // Change events have no position: Flink gives a retraction the later event's metadata.
         if scan.changelog.dialect().is_some() {
             return Ok(None);
         }
@@ -47,7 +47,8 @@ impl Translator<'_> {
 }
 
 /// A time attribute as milliseconds since the year 1. Unlike a formatted time, this does not repeat
-/// when daylight saving time ends. TIMESTAMPDIFF returns an INT, which seconds would overflow.
+/// when daylight saving time ends. TIMESTAMPDIFF counts minutes, since seconds would overflow its
+/// INT.
 pub(crate) fn sortable_ms(time: &str) -> String {
     let minutes = format!("TIMESTAMPDIFF(MINUTE, TO_TIMESTAMP_LTZ({YEAR_1_MS}, 3), {time})");
     format!("CAST({minutes} AS BIGINT) * 60000 + CAST(DATE_FORMAT({time}, 'ssSSS') AS BIGINT)")

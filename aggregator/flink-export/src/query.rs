@@ -1,4 +1,4 @@
-//! The parts of a query that are no view: its results, and the clauses of windows and patterns.
+//! The parts of a query other than its views: the results, and window and pattern clauses.
 
 use streamgauge_aggregates::window::Length;
 use streamgauge_logical_plan::declaration::{
@@ -24,10 +24,10 @@ pub(crate) struct Query {
 pub(crate) enum RecordKey {
     /// A JSON object of these columns, unless there are none.
     Columns(Vec<String>),
-    /// The last column, which the value lacks. Flink allows no NULL in a primary key, so this is
-    /// one text for all columns of the key.
+    /// The last column, which is excluded from the value. It combines all key columns in one
+    /// string, since Flink allows no NULL in a primary key.
     Computed,
-    /// The same, for results that Flink revises.
+    /// Like `Computed`, for results that Flink updates.
     Upsert,
 }
 

@@ -1,5 +1,5 @@
-//! The values of a source's records that are no plain fields: metadata, the computed columns of a
-//! script, and an event time that is an expression.
+//! Translates the values of a source record other than plain fields: metadata, a script's computed
+//! columns, and an event time that is an expression.
 
 use streamgauge_formats::decode::naming::{Metadata, Naming, Origin, PROCTIME, RECORD_TIME};
 use streamgauge_formats::decode::{PathStep, path_text};
@@ -12,8 +12,8 @@ use crate::{literal, quoted};
 /// An expression that is being translated over the fields of one record.
 pub(crate) struct Expansion {
     pub input: usize,
-    /// The computed column that it defines. `None` for the event time, which stands in the table's
-    /// own statement and so has no alias.
+    /// The computed column that the expression defines. `None` for the event time, which is part of
+    /// CREATE TABLE and so cannot use the table's alias.
     pub column: Option<String>,
 }
 
@@ -91,7 +91,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// A column of an input's table, as the expression that is being translated names it.
+    /// Prefixes a column with its input's alias, except within an event time expression.
     pub fn qualified(&self, at: usize, column: &str) -> String {
         match self.expansions.iter().any(|it| it.column.is_none()) {
             true => column.to_owned(),
@@ -106,7 +106,7 @@ impl Translator<'_> {
         }
     }
 
-    /// Flink allows one column for each kind of metadata.
+    /// The record's timestamp. Reuses `$time` if it can: Flink allows one column per metadata key.
     fn record_time(&mut self, at: usize) -> String {
         match self.inputs[at].time {
             EventTime::Record | EventTime::Processing => self.qualified(at, "`$time`"),

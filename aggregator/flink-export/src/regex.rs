@@ -1,6 +1,6 @@
 //! Translates a job's regular expression into the syntax of Java, which Flink uses.
 
-/// The ASCII classes. Java has names for them too, but these follow Unicode under the flag `U`.
+/// The POSIX classes as ASCII ranges. Java's named classes would match Unicode under the flag `U`.
 const POSIX_CLASSES: [(&str, &str); 14] = [
     ("alnum", "0-9A-Za-z"),
     ("alpha", "A-Za-z"),
@@ -18,11 +18,11 @@ const POSIX_CLASSES: [(&str, &str); 14] = [
     ("xdigit", "0-9A-Fa-f"),
 ];
 
-/// Java refuses these, or reads them as something else.
+/// Syntax that is not exported, because Java rejects it or interprets it differently.
 const REFUSED: [&str; 6] = [r"\<", r"\>", r"\b{", r"\u{", r"\U", r"\v"];
 const REFUSED_IN_CLASSES: [&str; 2] = ["--", "~~"];
 
-/// `pattern` must be valid. The error names the part that has no translation.
+/// Translates a valid `pattern` to Java's syntax. The error names the part that is unsupported.
 pub(crate) fn for_java(pattern: &str) -> Result<String, String> {
     let refuse = |part: &str| Err(format!("'{part}' in a regular expression is not exported"));
     let (mut java, mut rest) = (String::new(), pattern);
@@ -53,7 +53,7 @@ pub(crate) fn for_java(pattern: &str) -> Result<String, String> {
         match letter {
             '[' => {
                 class_depth += 1;
-                // A bracket right at the start of a class is a member of it.
+                // A `]` at the very start of a class is a literal, so escape it.
                 let start = ["]", "^]"].into_iter().find(|it| rest.starts_with(it));
                 if let Some(start) = start {
                     java += &start.replace(']', r"\]");
@@ -63,7 +63,8 @@ pub(crate) fn for_java(pattern: &str) -> Result<String, String> {
             ']' => class_depth = class_depth.saturating_sub(1),
             '(' if class_depth == 0 => {
                 if let Some(named) = rest.strip_prefix("?P<").or(rest.strip_prefix("?<")) {
-                    // Groups are extracted by number, and Java allows fewer names.
+                    // Drop the group's name: groups are extracted by number, and Java restricts
+                    // names.
                     rest = named.split_once('>').map_or(named, |(_, after)| after);
                 } else if let Some(flags) = rest.strip_prefix('?') {
                     let flags = flags.split([':', ')']).next().unwrap_or_default();

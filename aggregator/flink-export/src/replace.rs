@@ -15,7 +15,7 @@ enum Piece {
 }
 
 impl Translator<'_> {
-    /// One match is replaced by putting the text together from its parts.
+    /// Translates `regexp_replace`. A single match is replaced by concatenating extracted parts.
     pub fn replace_with_groups(
         &mut self,
         text: &Expr,
@@ -46,7 +46,7 @@ impl Translator<'_> {
         ))
     }
 
-    /// Each match becomes U+0001, at which SPLIT cuts.
+    /// Translates `regexp_split_to_array`: replaces each match with U+0001, and splits there.
     pub fn split_at_matches(&mut self, text: &Expr, pattern: &str) -> Result<String, String> {
         let matches_nothing = Regex::new(pattern).map_or(true, |it| it.is_match(""));
         if matches_nothing || pattern.contains(r"\b") {
@@ -63,7 +63,7 @@ impl Translator<'_> {
     }
 }
 
-/// Texts and groups in turn, beginning and ending with a text.
+/// Splits a replacement into alternating literal text and group references, with text at both ends.
 fn pieces_of(replacement: &str) -> Vec<Piece> {
     let (mut pieces, mut text) = (Vec::new(), String::new());
     let mut letters = replacement.chars().peekable();

@@ -1,8 +1,8 @@
-//! A sort key as a text that sorts in its order, so that several keys can be one value.
+//! Encodes a sort key as a string with the same order, so that several keys can be concatenated.
 
 use crate::expression::{Type, Typed};
 
-/// The text is never NULL, and has only digits, capital letters and dots.
+/// The SQL for the encoded key, which is never NULL and has only digits, capitals and dots.
 pub(crate) fn sort_key(value: &Typed, is_descending: bool, nulls_first: bool) -> String {
     let mut key = sortable(value);
     if is_descending {
@@ -12,7 +12,7 @@ pub(crate) fn sort_key(value: &Typed, is_descending: bool, nulls_first: bool) ->
     format!("COALESCE('1' || {key}, '{of_null}')")
 }
 
-/// Hexadecimal digits and dots that sort as the value does. None is the beginning of another.
+/// Encodes a value as hex digits and dots that sort like it. No encoding is a prefix of another.
 fn sortable((value, found): &Typed) -> String {
     let magnitude = match found {
         Type::Whole => format!("LPAD(REPLACE(CAST({value} AS STRING), '-', ''), 19, '0')"),

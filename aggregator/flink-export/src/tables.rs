@@ -25,7 +25,7 @@ impl Translator<'_> {
         self.inputs[input].alias()
     }
 
-    /// Each job has tables of its own, since jobs read different fields of the same topic.
+    /// The name of an input's table. It is per job, since jobs read different fields of a topic.
     pub fn table(&self, input: usize) -> String {
         quoted(&format!(
             "{} from {}",
@@ -40,7 +40,7 @@ impl Translator<'_> {
             .collect()
     }
 
-    /// What follows FROM for an input. A record without an event time is unreadable.
+    /// The SQL after FROM for an input. It drops records without an event time, as unreadable.
     pub fn scanned(&self, at: usize) -> String {
         let input = &self.inputs[at];
         let is_stream = !input.is_table && changelog(input) == ChangelogMode::Append;
@@ -70,7 +70,7 @@ impl Translator<'_> {
         let mut columns = Vec::from_iter(key.is_raw.then(|| format!("{} STRING", quoted(KEY))));
         columns.extend(input.layout.columns(&fields)?);
         columns.extend(input.metadata.iter().cloned());
-        // Flink's SQL allows for a millisecond less than it says.
+        // Add 1 ms to the bound, since Flink SQL tolerates a millisecond less than is declared.
         let plan = Plan::compile(self.job).ok().filter(Plan::defaults_to_bound);
         let bound_ms = plan.map_or(self.job.time.max_out_of_orderness_ms, |_| DEFAULT_BOUND_MS);
         let bound = interval(bound_ms + 1);
@@ -110,8 +110,8 @@ impl Translator<'_> {
         Ok(self.create(&self.table(at), &columns, has_upserts, topics, &options))
     }
 
-    /// A changelog has the PRIMARY KEY of its script if Flink can read that, or else the bytes of
-    /// the record's key. Adds the fields of the key.
+    /// Chooses how a table reads record keys. A changelog uses its script's PRIMARY KEY if Flink
+    /// can read that, and otherwise the raw key bytes. Adds the key's fields to `fields`.
     fn source_key(
         &self,
         input: &Input,

@@ -1,9 +1,9 @@
 //! Translates times, and the calls of functions over them.
 //!
-//! An export has times as texts, as results do. A function gets each as a TIMESTAMP, which does not
-//! depend on the time zone of Flink's session, and a time that it returns becomes text again. A
-//! call with a zone follows `expression/function/zone.rs`: it computes on the zone's clocks, and
-//! converts its result back.
+//! An export represents times as strings, as a job's results do. A function receives each as a
+//! TIMESTAMP, which does not depend on Flink's session time zone, and a time that it returns
+//! becomes a string again. A call with a zone follows `expression/function/zone.rs`: it computes in
+//! the zone's local time, and converts its result back.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::expr::Expr;
@@ -25,13 +25,13 @@ const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 const UNITS_OF_CLOCKS: [&str; 4] = ["MILLISECOND", "SECOND", "MINUTE", "HOUR"];
 
-/// The times without an offset that stay wall-clock times: see `expression/compile/zone.rs`.
+/// Which times without an offset remain wall-clock times. See `expression/compile/zone.rs`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kept {
     Texts,
-    /// Also typed literals, computed timestamps, and the time field of a job in UTC.
+    /// `Texts`, plus typed literals, computed timestamps, and the time field of a job in UTC.
     Computed,
-    /// Also the time field of a job that has a time zone.
+    /// `Computed`, plus the time field of a job that has a time zone.
     All,
 }
 
@@ -74,19 +74,19 @@ impl Translator<'_> {
         }
     }
 
-    /// Translates a time into a TIMESTAMP. It is in UTC, or as a text without an offset has it.
+    /// Translates a time into a TIMESTAMP in UTC. A string without an offset is taken as written.
     pub fn timestamp(&mut self, expr: &Expr) -> Result<String, String> {
         Ok(self.time(expr, Kept::Texts)?.written)
     }
 
-    /// The TIMESTAMP that a cast to a string shows: one that was computed in a named zone is local.
+    /// The TIMESTAMP to print in a cast to a string: local time if `expr` uses a named zone.
     pub fn shown_timestamp(&mut self, expr: &Expr) -> Result<String, String> {
         let zone = call_of(expr).map_or(Ok(None), |call| self.zone_of(&call))?;
         let zone = zone.filter(|it| !it.starts_with("'GMT+") && !it.starts_with("'GMT-"));
         Ok(self.time(expr, Kept::Texts)?.local(zone.as_deref()))
     }
 
-    /// Translates a time as the job reads its event time in `zone`, into a TIMESTAMP_LTZ.
+    /// Translates an event time into a TIMESTAMP_LTZ. A time without an offset is read in `zone`.
     pub fn event_time(&mut self, expr: &Expr, zone: Option<&str>) -> Result<String, String> {
         let time = self.time(expr, Kept::Texts)?;
         Ok(match zone {
@@ -97,13 +97,13 @@ impl Translator<'_> {
         })
     }
 
-    /// An operand of a comparison with a time field whose texts are local to `zone`.
+    /// Translates an operand that is compared with a time field whose strings are local to `zone`.
     pub fn beside_local_time(&mut self, expr: &Expr, zone: &str) -> Result<String, String> {
         let time = self.time(expr, Kept::Computed)?;
         Ok(self.first_instant(&time, Some(zone)))
     }
 
-    /// A zone in the only spelling that Java knows, if it is a literal.
+    /// Translates a time zone. A literal becomes its IANA name, the only spelling Java accepts.
     pub fn zone(&mut self, zone: &Expr) -> Result<String, String> {
         let known = text_of(zone).ok().and_then(find_zone);
         match known.as_ref().and_then(|it| it.iana_name()) {
@@ -116,7 +116,7 @@ impl Translator<'_> {
         call.zone.as_ref().map(|it| self.zone(it)).transpose()
     }
 
-    /// `with_time_zone` outside a function over times. It leaves other values as they are.
+    /// Translates `with_time_zone` outside a time function. Non-string values are left unchanged.
     fn read_in_zone(&mut self, value: &Expr, zone: &Expr, wanted: Type) -> Result<Typed, String> {
         let (sql, found) = self.typed(value, wanted)?;
         if found != Type::Text {
@@ -141,7 +141,7 @@ impl Translator<'_> {
         Ok((sql, Type::Whole))
     }
 
-    /// The arguments of a call that are times.
+    /// Translates those arguments of a call that are times.
     fn times(&mut self, call: &Invocation, kept: Kept) -> Result<Vec<Time>, String> {
         let arguments = call.function.parameters().zip(&call.arguments);
         let times = arguments.filter(|(parameter, _)| *parameter == Parameter::Time);
@@ -176,7 +176,7 @@ impl Translator<'_> {
         }
     }
 
-    /// A time from a text or a number.
+    /// Translates a string or number expression that is used as a time.
     fn time_of_value(&mut self, expr: &Expr, kept: Kept) -> Result<Time, String> {
         let (sql, found) = self.typed(expr, Type::Unknown)?;
         if let Some(event_time) = self.event_time_of(&sql) {
@@ -190,7 +190,7 @@ impl Translator<'_> {
             _ => self.job.time.unit,
         });
         let is_name = expr.is_dotted_name();
-        // The job may read such a field in the unit of its time field.
+        // Reject such a field, since the job may read it in the unit of its time field.
         if is_name
             && self.scope != Scope::Result
             && units.any(|unit| unit.is_some_and(|unit| unit != Unit::Ms))
@@ -269,8 +269,8 @@ impl Translator<'_> {
         Time { written, clock }.within_bound(call)
     }
 
-    /// The instant of a local time that was computed from `time`. With the offset of that, an hour
-    /// that the clocks repeat stays two hours.
+    /// Converts `shown`, a local time computed from `time`, to UTC. It reuses the offset of `time`
+    /// where it can, so that the two occurrences of a repeated hour stay distinct.
     fn rounded_instant(&self, shown: &str, time: &Time, zone: &str, step_ms: i64) -> String {
         let zone = Some(zone);
         let (local, instant) = (time.local(zone), time.instant(zone));
@@ -287,7 +287,7 @@ impl Translator<'_> {
         }
     }
 
-    /// Like [`Time::instant`], but a time that the clocks show twice is the earlier one.
+    /// Like [`Time::instant`], but a local time that occurs twice maps to the earlier instant.
     fn first_instant(&self, time: &Time, zone: Option<&str>) -> String {
         match zone.filter(|_| time.clock != Clock::Utc) {
             Some(zone) => self.in_utc(&time.first_instant(zone)),
@@ -299,7 +299,7 @@ impl Translator<'_> {
         Time::utc(self.in_utc(&format!("TO_TIMESTAMP_LTZ({milliseconds}, 3)")))
     }
 
-    /// A TIMESTAMP_LTZ as a TIMESTAMP in UTC. A cast gives the time of the session's zone.
+    /// Converts a TIMESTAMP_LTZ to a TIMESTAMP in UTC. A plain cast would use the session's zone.
     fn in_utc(&self, instant: &str) -> String {
         match self.time_zone {
             "UTC" => format!("CAST({instant} AS TIMESTAMP(3))"),
@@ -311,7 +311,7 @@ impl Translator<'_> {
         }
     }
 
-    /// A TIMESTAMP_LTZ as the text that results have.
+    /// Formats a TIMESTAMP_LTZ as it appears in a job's results.
     pub fn time_text(&self, instant: &str) -> Typed {
         match self.time_zone {
             "UTC" => (utc_text(instant), Type::Text),
@@ -319,7 +319,7 @@ impl Translator<'_> {
         }
     }
 
-    /// `window_start`, `window_end` or `window_time` as the text that results have.
+    /// Formats `window_start`, `window_end` or `window_time` as it appears in a job's results.
     pub fn bound_text(&self, name: &str) -> Typed {
         let bound = Time::wall(match name {
             "window_time" => "window_end - INTERVAL '0.001' SECOND".to_owned(),
@@ -359,11 +359,12 @@ fn unit_of(call: &Invocation) -> Option<String> {
     argument_of(call, &[Parameter::Unit, Parameter::Part]).map(|it| keyword_of(&it.to_string()))
 }
 
-/// A time as a call reads it whose result is no time. Hours elapse whatever the clocks show.
+/// The SQL for a time argument of a call that does not return a time. Differences in hours or
+/// smaller units use UTC, since they measure elapsed time. Most other calls use local time.
 fn reading(call: &Invocation, time: &Time, zone: Option<&str>) -> String {
     match (call.function.name(), unit_of(call).as_deref()) {
         ("convert_tz", _) => time.written.clone(),
-        // The hours of some zones begin in the middle of those of UTC.
+        // Subtract the local minutes, since some zones are offset by a fraction of an hour.
         ("date_diff", Some("HOUR")) if zone.is_some() => format!(
             "TIMESTAMPADD(MINUTE, -CAST(MINUTE({}) AS INT), {})",
             time.local(zone),
@@ -377,8 +378,8 @@ fn reading(call: &Invocation, time: &Time, zone: Option<&str>) -> String {
     }
 }
 
-/// The step in which a call computes its result, to the hour or the day. It is 0 if the result does
-/// not depend on the clocks.
+/// The granularity of a call's result: its interval width, an hour or a day. It is 0 if the result
+/// does not depend on the time zone.
 fn step_ms(call: &Invocation) -> i64 {
     if let Some(width) = argument_of(call, &[Parameter::Width]) {
         return width_of(width).fixed_ms().unwrap_or(DAY_MS);
@@ -396,7 +397,7 @@ pub(crate) fn width_of(expr: &Expr) -> Interval {
     width.unwrap_or_default()
 }
 
-/// An epoch number in the unit that its size implies, as a BIGINT of milliseconds.
+/// Converts an epoch number to BIGINT milliseconds, inferring its unit from its magnitude.
 fn in_milliseconds(number: &str) -> String {
     let (from, to) = (PLAUSIBLE_MS.start / 1000, PLAUSIBLE_MS.end / 1000);
     let units = [
@@ -416,8 +417,7 @@ fn in_milliseconds(number: &str) -> String {
     )
 }
 
-/// True if the operands of a comparison must be compared as timestamps, because their texts would
-/// differ in form.
+/// True if the operands must be compared as timestamps, because their string formats differ.
 pub(crate) fn are_computed_times(operands: &[&Expr]) -> bool {
     let has_literal = operands.iter().any(|it| time_literal(it).is_some());
     let mut calls = operands

@@ -9,7 +9,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 pub enum Format {
     #[default]
     Json,
-    /// This and the next two begin with the id of a schema, in Confluent's wire format.
+    /// Values in `Avro`, `Protobuf` and `JsonSchema` begin with a schema id (Confluent's wire
+    /// format).
     Avro,
     Protobuf,
     JsonSchema,
@@ -21,7 +22,7 @@ pub enum Format {
     Lines(LineFormat),
 }
 
-/// A format in which a value has rows with named parts, mostly one in each line of text.
+/// A format whose values contain rows of named fields, usually one row per line of text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineFormat {
     Influx,
@@ -47,9 +48,9 @@ pub enum Plain {
 pub struct Csv {
     /// `None` for a column that is skipped.
     pub columns: Vec<Option<(String, CsvType)>>,
-    /// True if any number of further columns is skipped.
+    /// True if any columns after the listed ones are skipped.
     pub skips_rest: bool,
-    /// An ASCII character.
+    /// The column delimiter, an ASCII character.
     pub delimiter: u8,
 }
 
@@ -83,7 +84,7 @@ pub enum ResultFormat {
 
 pub const OTLP: Format = Format::Lines(LineFormat::Otlp);
 
-/// The formats that need no more than their name.
+/// The formats that have no options, by name.
 pub const FORMATS: [(&str, &Format); 15] = [
     ("json", &Format::Json),
     ("avro", &Format::Avro),

@@ -5,14 +5,15 @@ use streamgauge_common::diagnostic::did_you_mean;
 
 use crate::format::{CsvType, Format, LinePattern};
 
-/// Groups that `types` does not name are texts. `Err` is the reason why the pattern is refused.
+/// Validates `pattern` and builds its format. Groups that `types` does not list are text. `Err` has
+/// the reason why the pattern is rejected.
 pub fn regex_format(
     pattern: &str,
     types: &[(String, CsvType)],
     budget: &mut Compilation,
 ) -> Result<Format, String> {
     const EXAMPLE: &str = r"write each field as a group such as (?<status>\d+)";
-    // A block of YAML ends with a line break, which no line has.
+    // Strip the line break that ends a YAML block scalar, since no input line contains one.
     let pattern = pattern.trim_end_matches('\n');
     let regex = budget
         .regex(pattern)

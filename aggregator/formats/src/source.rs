@@ -36,7 +36,7 @@ pub struct Source {
     pub start: Start,
 }
 
-/// What a value of the wrong type does to its record.
+/// How a value of the wrong type affects its record.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum BadValues {
     /// An aggregate leaves the value out. In any other use, the record is unreadable.
@@ -44,11 +44,12 @@ pub enum BadValues {
     LeaveOut,
     /// The record is unreadable.
     Reject,
-    /// The value is NULL, and the record counts.
+    /// The value becomes NULL, and the record is still processed.
     Null,
 }
 
-/// The signatures of plans have this text. A job keeps its state between the first two.
+/// Plan signatures include this text. `LeaveOut` and `Reject` print the same, so that a job keeps
+/// its state when it switches between them.
 impl fmt::Debug for BadValues {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
@@ -74,7 +75,7 @@ fn topic_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": ["string", "array"], "items": { "type": "string" } })
 }
 
-/// These fields become a part of the logical plan.
+/// Adds `topic_pattern` and `changelog`, which are stored in the logical plan, not in `Source`.
 fn add_fields_of_plan(schema: &mut Schema) {
     let topic_pattern = serde_json::json!({
         "type": "string",

@@ -17,10 +17,10 @@ use crate::expression::{CompileError, Expression, Scalar};
 pub enum EventTime {
     /// The Kafka record timestamp.
     Record,
-    /// The time at which the broker stored the record. Records of before the topic had append times
-    /// count at their own timestamps, but not before those that they follow.
+    /// The time at which the broker stored the record. Records from before the topic had append
+    /// times use their own timestamps, raised if necessary so that times never go backwards.
     Append,
-    /// The clock at which the job reads the record.
+    /// The clock time at which the job reads the record.
     Processing,
     Field {
         expression: Expression,
@@ -42,7 +42,7 @@ pub struct TimeSource {
 }
 
 impl TimeSource {
-    /// `parse` gives the expression of the field.
+    /// The time source of a joined topic. `parse` returns the expression of its time field.
     pub fn of_join(time: &JoinTime, parse: impl Fn(&Text) -> Scalar) -> TimeSource {
         TimeSource {
             clock: None,
@@ -53,7 +53,7 @@ impl TimeSource {
         }
     }
 
-    /// Takes the settings that this one leaves out from another.
+    /// Fills in a missing unit, format or time zone from `other`.
     pub fn or(self, other: TimeSource) -> TimeSource {
         TimeSource {
             unit: self.unit.or(other.unit),
@@ -108,7 +108,8 @@ impl EventTime {
         let (format, zone) = (time.format.as_deref(), time.time_zone.as_deref());
         let reading = TimeReading::new(time.unit, format, zone).map_err(CompileError::new)?;
         let expression = field.compile(projection)?;
-        // Decoders read the texts of a noted field as UTC, once for all jobs.
+        // Mark the slot only if it has no format or zone, since decoders parse the texts of a
+        // marked slot as UTC, once for all jobs.
         if let Some(slot) = expression.field_slot()
             && reading.reads_texts_as_usual()
         {
@@ -129,7 +130,7 @@ impl EventTime {
         })
     }
 
-    /// `Err` says why a text is no `time.format`.
+    /// Validates a `time.format`. `Err` has the reason why it is invalid.
     pub fn check_format(format: &str) -> Result<(), String> {
         TimeReading::new(None, Some(format), None).map(|_| ())
     }
@@ -147,14 +148,13 @@ impl EventTime {
         }
     }
 
-    /// True if a clock of the brokers gives the times. They then follow the order of the records,
-    /// and the clock alone tells when a window is over.
+    /// True if the times come from a broker's clock. They then follow the order of the records, and
+    /// the clock alone determines when a window ends.
     pub fn follows_clock(&self) -> bool {
         matches!(self, EventTime::Append | EventTime::Processing)
     }
 
-    /// True if a result of another job has its window's end as event time here, give or take a
-    /// millisecond.
+    /// True if, for the results of another job, this event time is the window's end to within 1 ms.
     pub fn is_end_of_result(&self) -> bool {
         match self {
             EventTime::Record => true,
@@ -165,10 +165,10 @@ impl EventTime {
         }
     }
 
-    /// `Err` says why the record is bad. The text holds no data of the record, so that reasons can
-    /// be counted. For `earliest_ms` see `Plan::read`. With
-    /// [`EventTime::Processing`] the runtime keeps the watermark right behind its clock, so that
-    /// this is the clock's time.
+    /// Returns the row's event time. `Err` is the reason why the record is bad; it contains no
+    /// record data, so that equal reasons can be counted. `earliest_ms` is the first instant after
+    /// the partition's watermark (see `Plan::read`). [`EventTime::Processing`] returns it as the
+    /// clock's time, since the runtime then keeps the watermark just behind its clock.
     pub fn read(&self, row: &Row<'_>, earliest_ms: i64) -> Result<i64, Cow<'static, str>> {
         let timestamp = row.record().timestamp;
         let (expression, reading) = match self {
@@ -201,7 +201,7 @@ impl EventTime {
             .unwrap_or_else(|error| Err(Cow::Owned(format!("time: {error}"))))
     }
 
-    /// Like [`EventTime::read`]. Unless the time `is_used`, a record needs no timestamp.
+    /// Like [`EventTime::read`], but accepts a record without a timestamp if `is_used` is false.
     #[inline]
     pub fn read_if(
         &self,
@@ -215,7 +215,8 @@ impl EventTime {
         }
     }
 
-    /// Like [`EventTime::read`] without an earliest time. Records without a time become undecided.
+    /// [`EventTime::read`] for a whole block, without `earliest_ms`. Marks records without a valid
+    /// time as undecided.
     pub fn read_block(&self, block: &mut Block<'_>) -> Vec<i64> {
         let settle = |(time, outcome): (Option<i64>, &mut Outcome)| {
             time.unwrap_or_else(|| {
@@ -240,7 +241,8 @@ impl EventTime {
             } => {
                 let is_in_ms = *unit == Some(Unit::Ms) || *reading == TimeReading::default();
                 let cells = expression.values(block);
-                // Mostly all times are of a simple kind, and then need no loop with branches.
+                // Fast path without branches: usually all cells are timestamps or plausible
+                // milliseconds.
                 let mut are_simple = true;
                 let times = Vec::from_iter(cells.iter().map(|cell| {
                     let time = cell.bits() as i64;

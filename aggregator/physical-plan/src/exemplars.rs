@@ -1,7 +1,7 @@
 //! Keeps the first record in which a field has a new class of value, such as a text among numbers.
 //!
-//! Every record that passes WHERE is classified. So the checks of [`streamgauge_diagnostics`] see
-//! an odd value however rare it is, which periodic samples would miss.
+//! Every record that passes WHERE is classified, so the checks of [`streamgauge_diagnostics`]
+//! detect even a rare unexpected value, which periodic samples would miss.
 
 use streamgauge_common::codec::{CodecError, Reader, put_bytes, put_unsigned};
 use streamgauge_formats::decode::Row;
@@ -11,10 +11,10 @@ use streamgauge_protocol::batch::RecordRef;
 
 use crate::observed::Sample;
 
-/// The limits of one period. The newest exemplar may be larger.
+/// The maximum count and total size of one period's exemplars, which the newest may exceed in size.
 const COUNT_MAX: usize = 64;
 const BYTES_MAX: usize = 256 << 10;
-/// An exemplar expires after the next period, so that a warning ends once its sender is repaired.
+/// An exemplar expires after the next period, so that a warning ends once the producer is fixed.
 const PERIOD_MS: u64 = 15 * 60_000;
 
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -70,7 +70,8 @@ impl Exemplars {
         }
     }
 
-    /// `sample_at` copies the record at a position of the block.
+    /// Keeps each record of a block that has a new class. `sample_at` copies the record at an
+    /// index.
     pub fn classify_block(
         &mut self,
         input: usize,
@@ -106,7 +107,7 @@ impl Exemplars {
         }
     }
 
-    /// Adds those of a pre-aggregate, unless others have arrived for all its classes.
+    /// Merges the exemplars of a pre-aggregate, unless all of its classes are already known.
     #[inline]
     pub fn add(&mut self, other: Exemplars) {
         let mut has_new = false;
@@ -124,7 +125,7 @@ impl Exemplars {
 
     #[inline]
     pub fn for_pre_aggregate(self) -> Exemplars {
-        // A period that has begun meanwhile must not inherit classes without their exemplars.
+        // Omit classes without exemplars, so that a period begun since does not inherit them.
         let known = if self.current.is_empty() {
             Vec::new()
         } else {

@@ -1,12 +1,12 @@
-//! The values in a job's results that could not be computed, and are NULL, or that are in doubt,
-//! and the change events that did not fit their table.
+//! Counts of result values that are NULL because evaluation failed, of values that may be
+//! inaccurate, and of change events that did not match their table.
 
 use serde::{Deserialize, Serialize};
 
 /// The example is cut to this length, so that a status can be copied without an allocation.
 const EXAMPLE_BYTES_MAX: usize = 240;
 
-/// The values that could not be computed.
+/// Counts of failed or inaccurate values, with the latest failure as an example.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Written", into = "Written")]
 pub struct Failures {
@@ -16,17 +16,17 @@ pub struct Failures {
     mixed_series: u64,
     /// The count of each [`Inaccuracy`].
     inaccuracies: [u64; 5],
-    /// True if the example is the reason why a query that ends has no right answer.
+    /// True if the example is an error that invalidates the result of a bounded query.
     is_fatal: bool,
 }
 
-/// A reason why a result that was written may differ from its query.
+/// A reason why an emitted result may differ from the exact result of its query.
 #[derive(Debug, Clone, Copy)]
 pub enum Inaccuracy {
-    /// Only earlier releases count this. Such rows are losses.
+    /// Counted only by earlier releases. This release counts out-of-order rows as losses.
     OutOfOrder,
     TruncatedArray,
-    /// An insert without a key has the values and the log position of an earlier one.
+    /// An insert without a key has the same values and log position as an earlier insert.
     RepeatedInsert,
     /// A series has appeared after older ones, and its first reading is not counted.
     MissedFirstReading,
@@ -41,7 +41,7 @@ pub enum Inaccuracy {
 pub struct ChangeFaults {
     /// The deletes and patches that match no row.
     pub unmatched: u64,
-    /// The rows with an unchanged value that no event has had.
+    /// The number of rows with a column marked as unchanged whose value no event has supplied.
     pub incomplete: u64,
 }
 
@@ -70,7 +70,7 @@ impl Failures {
         self.count
     }
 
-    /// The latest reason, and the row that it concerns. It may quote source records.
+    /// The reason for the latest failure, with the affected row. It may quote source records.
     pub fn example(&self) -> &str {
         let bytes = self.example.get(..self.example_bytes).unwrap_or_default();
         std::str::from_utf8(bytes).unwrap_or_default()
@@ -86,7 +86,7 @@ impl Failures {
         self.is_fatal.then(|| self.example())
     }
 
-    /// Adds those of another partition, or later ones.
+    /// Adds the failures of another partition, or of a later period.
     pub fn add(&mut self, other: &Failures) {
         if other.count > 0 {
             self.note(other.count, other.example());
@@ -107,7 +107,7 @@ impl Failures {
         self.inaccuracies[kind as usize] += 1;
     }
 
-    /// The number of results with a counter that seems to be several series.
+    /// The number of results with a counter that seems to mix readings of several series.
     pub fn mixed_series(&self) -> u64 {
         self.mixed_series
     }

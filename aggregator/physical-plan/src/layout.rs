@@ -7,16 +7,17 @@ use serde::{Deserialize, Serialize};
 /// The stages of a version, and the partitions of each. [`crate::plan::Plan::layout_for`] makes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
-    /// The number of partitions among which an operator with a key is divided.
+    /// The number of partitions over which a keyed operator is sharded.
     pub parallelism: i32,
-    /// True if the job declares its parallelism. Several writers may then share a derived partition
-    /// even if the results would otherwise be in the order of their times.
+    /// True if the job declares its parallelism. Several writers may then share a derived
+    /// partition, even if that gives up the time order of the results.
     pub is_declared: bool,
     /// The number of partitions of the derived topic.
     pub targets: i32,
     /// The number of partitions of each stage. They follow one another in the internal topic.
     pub stages: Vec<i32>,
-    /// True for the stages of a rollup. Its text alone would have those of a plain window.
+    /// True if the stages are those of a rollup (windows over upserts). The declaration's text
+    /// alone would give the stages of a plain window.
     #[serde(default)]
     pub is_rollup: bool,
 }

@@ -1,5 +1,5 @@
-//! Facts about the records that a combiner has read, from which [`streamgauge_diagnostics`] tells
-//! whether the job sees what its declaration names.
+//! Statistics and samples of the records that a combiner has read. [`streamgauge_diagnostics`] uses
+//! them to check that the records have the fields that the declaration names.
 //!
 //! ```text
 //! in a pre-aggregate   bad values, skipped unsigned
@@ -29,28 +29,28 @@ use crate::events::split_source;
 use crate::exemplars::Exemplars;
 use crate::failures::{ChangeFaults, Failures};
 
-/// The most samples of one input.
+/// The maximum number of samples per input.
 pub const SAMPLES_MAX: usize = 32;
-/// The most bytes in the samples of one input. The newest sample may be larger.
+/// The maximum total size of an input's samples. The newest sample alone may exceed it.
 const SAMPLE_BYTES_MAX: usize = 256 << 10;
-/// Larger records, which only compressed batches usually hold, are not sampled.
+/// The maximum size of a sampled record. Larger ones usually occur only in compressed batches.
 const RECORD_BYTES_MAX: usize = 2 << 20;
-/// Once there are enough samples, one is replaced at most this often.
+/// The minimum interval between replacements, once an input's samples are at their limit.
 const SAMPLE_INTERVAL_MS: i64 = 250;
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Observed {
     /// The number of rows that were decoded, by input.
     pub decoded: Vec<u64>,
-    /// By input, and by slot of its projection: true if some row had a value there that is not
-    /// NULL. Slots past the end were not seen.
+    /// Indexed by input and projection slot: true if some row had a non-NULL value in that slot.
+    /// Missing entries count as false.
     pub seen: Vec<Vec<bool>>,
     /// Recent source records, the oldest first.
     pub samples: Vec<Sample>,
     /// The number of values that `bad_values: null` has made NULL.
     pub bad_values: u64,
-    /// The records without a row: header lines, blank lines and empty lists. They are among the
-    /// filtered ones.
+    /// The number of records that yield no row: header lines, blank lines and empty lists. They
+    /// also count as filtered.
     pub skipped: u64,
     pub exemplars: Exemplars,
     /// See [`Row::unconverted`].
@@ -62,25 +62,25 @@ pub struct Observed {
     /// The disorder of the records, in the outcome of a dry run.
     pub disorder: Disorder,
     pub change_faults: ChangeFaults,
-    /// Not in pre-aggregates. The counts of nodes are known only once a dry run or a query has
-    /// added them.
+    /// The rows kept and dropped by each condition. Not encoded in pre-aggregates. Counts for nodes
+    /// are present only after a dry run or a query has added them.
     pub passages: BTreeMap<Place, Passage>,
     /// By input: when a sample was last dropped for a newer one.
     replaced_at_ms: Vec<Option<i64>>,
 }
 
-/// A place where a job evaluates expressions.
+/// The part of a job in which an expression is evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     /// On the records of an input.
     Input(usize),
-    /// The same in a tree's changelog, where a record that fails the filter is sent as a deletion.
+    /// On the records of a tree's changelog input, where a filtered record is sent as a deletion.
     Changelog(usize),
     /// On the rows of a tree's node. All that follows the joins of a flow is node 0.
     Node(usize),
 }
 
-/// The rows that have met the condition at one place.
+/// The numbers of rows that a condition has kept and dropped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Passage {
     pub kept: u64,
@@ -111,7 +111,7 @@ pub struct Sample {
     pub seconds: Option<i64>,
 }
 
-/// Leaves out the samples, which are users' data.
+/// Omits the samples, because they contain user data.
 impl fmt::Debug for Observed {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Observed")
@@ -128,7 +128,7 @@ impl Sample {
         split_source(self.source).0
     }
 
-    /// `None` for a tombstone, and for a record that is too large.
+    /// Copies a record. Returns `None` for a tombstone or an oversized record.
     pub fn of(source: i32, record: &RecordRef<'_>) -> Option<Sample> {
         let value = record.value?;
         (value.len() + record.key.map_or(0, <[u8]>::len) <= RECORD_BYTES_MAX).then(|| Sample {
@@ -168,7 +168,7 @@ impl Sample {
 }
 
 impl Observed {
-    /// Notes a decoded row.
+    /// Updates the statistics with a decoded row.
     #[inline]
     pub fn note_row(&mut self, input: usize, row: &Row<'_>) {
         self.bad_values += row.bad_values.take();
@@ -183,8 +183,8 @@ impl Observed {
         }
     }
 
-    /// Leaves those records to be read one by one whose cells do not tell whether they have a field
-    /// that was not seen yet.
+    /// Marks a record as undecided, to be decoded individually, if its cells do not show whether it
+    /// has a field that has not been seen yet.
     #[inline]
     pub fn leave_unclear(&self, input: usize, block: &mut Block<'_>) {
         let seen = self.seen.get(input).map_or(&[][..], Vec::as_slice);
@@ -198,7 +198,7 @@ impl Observed {
         }
     }
 
-    /// Notes the decoded records at these positions in the columns of an input.
+    /// Updates the statistics with the range `records` of an input's decoded columns.
     #[inline]
     pub fn note_columns(
         &mut self,
@@ -216,7 +216,7 @@ impl Observed {
         }
     }
 
-    /// Counts rows, and returns the input's flags with room for so many slots.
+    /// Adds `rows` to the input's count, and returns its `seen` flags, extended to `slots`.
     #[inline]
     fn count(&mut self, input: usize, rows: u64, slots: usize) -> &mut [bool] {
         if self.decoded.len() <= input {
@@ -231,7 +231,7 @@ impl Observed {
         seen
     }
 
-    /// Samples the first of these records, if samples are due.
+    /// Samples records until one replaces an older sample. Does nothing if one did so recently.
     pub fn sample<'a>(
         &mut self,
         source: i32,
@@ -255,7 +255,7 @@ impl Observed {
         }
     }
 
-    /// Returns true if older samples had to make room.
+    /// Stores a sample. Returns true if older samples were evicted for it.
     fn keep(&mut self, sample: Sample) -> bool {
         let input = sample.input();
         let (mut count, mut bytes) = (1, sample.bytes());
@@ -293,7 +293,7 @@ impl Observed {
         }
     }
 
-    /// Keeps the newest sample alone: a pre-aggregate is to stay small.
+    /// Drops all samples but the newest, to keep a pre-aggregate small.
     #[inline]
     pub fn for_pre_aggregate(mut self) -> Observed {
         self.samples.drain(..self.samples.len().saturating_sub(1));

@@ -1,5 +1,5 @@
-//! The records of single rows that a late record can revise. As a window's bounds do, the row's
-//! time and its origin complete its key, and take no part in the choice of its partition:
+//! The keys of single rows that a late record can revise. Like a window's bounds, the row's time
+//! and origin complete the key, but do not affect its partition:
 //!
 //! ```text
 //! {"card":"c1","row_time":1767225600000,"row_id":{"partition":0,"offset":7}}
@@ -10,13 +10,14 @@ use std::borrow::Cow;
 use memchr::memmem;
 use streamgauge_protocol::batch::RecordRef;
 
-/// The last members of such a key.
+/// The names of the last two members of a revisable row's key.
 pub(crate) const ROW_TIME: &str = "row_time";
 pub(crate) const ROW_ID: &str = "row_id";
-/// The header of a revision or a tombstone. It has the row that this replaces, as JSON.
+/// The header in which a revision or a tombstone carries the replaced row, as JSON.
 pub const REPLACES_HEADER: &str = "streamgauge.replaces";
 
-/// The part of a key that chooses its partition. The rows of records without a key are spread.
+/// The part of a key that selects its partition. If the source record had no key, this is the whole
+/// key, which spreads such rows over the partitions.
 pub fn partition_key(key: &[u8]) -> Cow<'_, [u8]> {
     match memmem::find(key, b",\"row_time\":").map(|end| &key[..end]) {
         None | Some(b"{\"key\":null") => Cow::Borrowed(key),
@@ -24,7 +25,7 @@ pub fn partition_key(key: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// True for the key of a single row.
+/// True if `key` belongs to a single revisable row.
 pub fn has_row_id(key: &[u8]) -> bool {
     memmem::find(key, b",\"row_time\":").is_some()
 }

@@ -1,4 +1,4 @@
-//! The share of a job's work that falls to one of its versions.
+//! The part of a job's work for which one of its versions is responsible.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use crate::events::split_source;
 pub struct Bounds(pub Vec<Option<Vec<i64>>>);
 
 impl Bounds {
-    /// A partition that was added later has all its records after the bound.
+    /// The bound for a source partition. It is 0 for a partition that was added later.
     #[inline]
     pub fn of(&self, source: i32) -> Option<i64> {
         let (input, partition) = split_source(source);
@@ -29,21 +29,22 @@ impl Bounds {
     }
 }
 
-/// Says which outputs a version writes. The default is all of them.
+/// Defines which outputs a job version writes. The default is all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
-    /// The version writes the windows that begin at these times, or the records that have them.
+    /// The range of window starts, or of record event times, for which the version writes results.
     pub times: Range<i64>,
     /// No window of the version ends after this time.
     pub last_end_ms: i64,
-    /// The version reads no further.
+    /// The offsets at which the version stops reading.
     pub reads_to: Bounds,
-    /// From here on, the next version answers for records that are in no version's times.
+    /// From these offsets on, the next version reports records outside every version's `times`.
     pub answers_to: Bounds,
-    /// Earlier records before the version's times are history, and not late.
+    /// Records below these offsets and before `times` are history, and do not count as late.
     pub history_to: Bounds,
-    /// The times of earlier versions. Each answers for its own up to where it reads. An entry
-    /// without times has the offsets up to which this version only looks for last readings.
+    /// The time range and end offsets of each earlier version, which is responsible for those
+    /// records. An entry with an empty range holds the offsets up to which this version reads only
+    /// to find the last readings of counters.
     pub earlier: Vec<(Range<i64>, Bounds)>,
 }
 
@@ -61,7 +62,7 @@ impl Default for Scope {
 }
 
 impl Scope {
-    /// True if this version is the one to say so if the record is late.
+    /// True if this version is responsible for reporting the record if it is late.
     pub fn answers_for_late(&self, event_time: i64, source: i32, offset: i64) -> bool {
         if event_time >= self.times.start {
             return event_time < self.times.end;
@@ -73,7 +74,7 @@ impl Scope {
         self.answers_for_unreadable(source, offset) && !is_read_by_earlier && !is_history
     }
 
-    /// True if this version is the one to say so if the record cannot be read.
+    /// True if this version is responsible for reporting the record if it is unreadable.
     #[inline]
     pub fn answers_for_unreadable(&self, source: i32, offset: i64) -> bool {
         let is_read_again = self.earlier.iter().any(|(times, reads_to)| {

@@ -2,25 +2,26 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How a job takes the upserts in its source. A version of a job keeps this for its whole life.
+/// How a job interprets the upserts in its source. This is fixed for the life of a job version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upserts {
     pub key: UpsertKey,
-    /// How far the job's event times lie before the ends of the source's windows, at most. `None`
-    /// if they are unrelated, so that the source's watermark says nothing about them.
+    /// The maximum by which the job's event times precede the ends of the source's windows. `None`
+    /// if they are unrelated, so that the source's watermark does not bound them.
     pub lag_ms: Option<i64>,
 }
 
-/// Says which earlier records a record replaces.
+/// Determines which earlier records a record replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UpsertKey {
-    /// The one with its key and its timestamp. With `key: group`, only the timestamp names the
-    /// window.
+    /// Replaces the record with the same key and timestamp. With `key: group`, only the timestamp
+    /// identifies the window.
     KeyAndTimestamp,
-    /// The one with its key. A filter with its own event time has changed the timestamps.
+    /// Replaces the record with the same key. Used when a filter with its own event time has
+    /// changed the timestamps.
     Key,
-    /// A result replaces those with its key that end within its window: a session with
-    /// `key: group` grows without a tombstone for its earlier bounds.
+    /// Replaces the results with the same key that end within the new result's window, because a
+    /// session with `key: group` grows without a tombstone for its earlier bounds.
     Session,
 }

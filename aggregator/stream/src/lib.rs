@@ -1,7 +1,7 @@
 //! The state machines that run a compiled job.
 //!
-//! `combine` and `merge` are the runtime. `operators` know no runtime, and `state` knows no
-//! operator.
+//! `combine` and `merge` are the runtime. `operators` does not depend on them, and `state` does not
+//! depend on `operators`.
 
 pub mod loss_meter;
 pub mod merge;

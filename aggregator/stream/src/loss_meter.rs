@@ -1,7 +1,7 @@
-//! Turns the losses of a merge task into marks with sizes.
+//! Turns a merge task's lost records into incomplete-window marks that state the size of the loss.
 //!
-//! The share of a pane changes with each of its records, so the meter keeps the counts of recent
-//! panes. Older panes are settled into marks, and a later loss in one of them has an unknown size.
+//! A pane's share of lost records changes with each record, so the meter keeps counts for recent
+//! panes. Older panes are *settled* into fixed marks, and a later loss in one has an unknown size.
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregates::incomplete::{Incomplete, Loss, Overlap};
@@ -14,25 +14,25 @@ use streamgauge_physical_plan::plan::Plan;
 use crate::combine::counted_windows;
 use crate::combine::offset_counts::OffsetCounts;
 
-/// So many panes behind the watermark keep their counts.
+/// The number of panes behind the watermark whose counts are kept.
 const RECENT_PANES: usize = 64;
 
-/// Part of each checkpoint.
+/// Measures the lost records of a merge task by pane. It is stored in each checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LossMeter {
-    /// In the order of the keys.
+    /// The counts of the panes that are not yet settled, sorted by key.
     recent: Vec<(PaneKey, PaneCount)>,
-    /// The last pane that was settled.
+    /// The key of the last pane whose counts were replaced by a fixed mark.
     settled_to: Option<PaneKey>,
-    /// The windows of settled panes, and those with a loss of unknown size.
+    /// The marks of settled panes' windows, and of windows with a loss of unknown size.
     settled: Incomplete,
     #[serde(skip)]
     has_changed: bool,
 }
 
 impl LossMeter {
-    /// Continues from the marks of a checkpoint that has no meter.
+    /// Creates a meter from the marks of a checkpoint that has no meter.
     pub fn new(settled: Incomplete) -> LossMeter {
         LossMeter {
             settled,
@@ -40,12 +40,12 @@ impl LossMeter {
         }
     }
 
-    /// Takes combine's counts of a batch.
+    /// Adds the per-pane counts and the lost times that combine has sent with a batch.
     pub fn add_offset_counts(&mut self, plan: &Plan, offset_counts: &OffsetCounts) {
         for (key, count) in offset_counts.panes.iter().flat_map(|it| &it.by_pane) {
             self.add(plan, *key, count);
         }
-        // The panes have the unreadable records, with their counts.
+        // Skip the ranges of unreadable records if the pane counts already include them.
         let has_panes = offset_counts
             .panes
             .as_ref()
@@ -69,7 +69,7 @@ impl LossMeter {
         self.add(plan, (span.start, split_source(source).0), &count);
     }
 
-    /// Marks the windows of these event times, with an unknown size.
+    /// Marks the windows of these event times as incomplete, with a loss of unknown size.
     pub fn add_unmeasured(&mut self, plan: &Plan, times: &Incomplete) {
         self.has_changed |= !times.is_empty();
         self.settled.add_all(&plan.affected_windows(times));
@@ -96,7 +96,7 @@ impl LossMeter {
         }
     }
 
-    /// Ends a batch. Returns all marked windows if they have changed.
+    /// Settles old panes at the end of a batch. Returns all marked windows if they have changed.
     pub fn finish(&mut self, plan: &Plan, watermark_ms: i64) -> Option<Incomplete> {
         let behind = self
             .recent
@@ -116,12 +116,14 @@ impl LossMeter {
     }
 }
 
-/// A window has the size of its worst pane and input.
+/// Marks the windows that these panes' losses affect. Each gets the size of its worst pane and
+/// input.
 fn windows_of(plan: &Plan, panes: &[(PaneKey, PaneCount)]) -> Incomplete {
     let mut windows = Incomplete::default();
     for mut range in panes.iter().flat_map(|(_, count)| count.losses()) {
         (range.from, range.to) = plan.affected_span(&range);
-        // The revisions of one row would dilute the loss of another.
+        // Omit the size for an upsert source, where one row's revisions would dilute another's
+        // loss.
         range.size = range.size.filter(|_| plan.latest.is_none());
         windows.insert(range, Overlap::Worst);
     }

@@ -10,7 +10,7 @@ pub use streamgauge_physical_plan::alert::change::{
 pub(super) mod tests {
     use super::*;
 
-    /// An alert of a shop, which two receivers are to hear of.
+    /// A change of a sample alert for `shop`, which notifies the receiver `ops`.
     pub fn change(shop: &str, state: State) -> Change {
         let key = format!(r#"{{"alert":"RevenueDropped","shop":"{shop}"}}"#);
         let value = format!(

@@ -1,4 +1,4 @@
-//! The notifier's calls for Alertmanager's API.
+//! The notifier's methods that back the Alertmanager API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,22 +18,22 @@ use super::silence::{Silence, Unstored};
 use super::state::{State, Step};
 use super::{Notifier, PARTITION};
 
-/// An alert lists at most so many of the silences that cover it.
+/// The maximum number of matching silences that are listed for an alert.
 const SILENCED_BY_MAX: usize = 20;
 
-/// A firing alert, posted or not. Times are in milliseconds since the epoch.
+/// A firing alert, raised here or posted to the API. Times are in milliseconds since the epoch.
 pub struct Firing {
     pub id: AlertId,
     pub change: Arc<Change>,
-    /// With the time at which the alert resolves unless it is posted again.
+    /// For a posted alert: the posting, and the time at which it resolves unless posted again.
     pub posting: Option<(Arc<Posting>, i64)>,
     pub groups: Vec<Group>,
     pub silenced_by: Vec<u64>,
-    /// A fingerprint.
+    /// The fingerprint of an alert that inhibits this one.
     pub inhibited_by: Option<String>,
 }
 
-/// The alerts that share notifications, or that would if their receiver did not discard them.
+/// A group of alerts that are notified together, even if their receiver discards them.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub struct Group {
     pub labels: BTreeMap<String, String>,
@@ -44,7 +44,8 @@ pub struct Group {
 }
 
 impl Notifier {
-    /// Returns once the alerts are committed. A standby takes none, since it would lose them.
+    /// Stores posted alerts, and returns once they are committed. A standby accepts none, since it
+    /// would lose them.
     pub async fn post(&self, alerts: Arc<[Posted]>) -> Result<Receipt, ErrorCode> {
         let timeout_ms = self.receivers().resolve_timeout_ms();
         let (request, receipt) =
@@ -70,7 +71,7 @@ impl Notifier {
             .await
     }
 
-    /// Changes the silence with this id, or adds one. Returns the id that it has then.
+    /// Updates the silence with this id, or adds one. Returns the id of the resulting silence.
     pub async fn put_silence(
         &self,
         id: Option<u64>,
@@ -90,10 +91,10 @@ impl Notifier {
     }
 }
 
-/// Reads matchers with Alertmanager's meanings.
+/// Parses matchers with Alertmanager's semantics.
 pub fn parse_matchers(text: &str, budget: &mut RegexBudget) -> Result<Vec<Matcher>, String> {
     let matchers = Matcher::parse_verbatim(text, budget)?.into_iter();
-    // A silence has the same text before and after it is stored.
+    // Normalise the matcher, so that a silence has the same text before and after it is stored.
     let as_stored = |matcher: Matcher| match matcher.name == ALERT_NAME {
         true => matcher.on(ALERT_NAME, Dialect::Native),
         false => matcher,
@@ -101,8 +102,8 @@ pub fn parse_matchers(text: &str, budget: &mut RegexBudget) -> Result<Vec<Matche
     Ok(matchers.map(as_stored).collect())
 }
 
-/// The routes and the names of the receivers, as an `alertmanager.yml` in JSON. It is built from
-/// these alone, so it cannot have an address or a secret.
+/// Renders the routes and receiver names as an `alertmanager.yml` in JSON. Nothing else from the
+/// receivers is included, so the output cannot leak an address or a secret.
 pub fn outline(receivers: &Receivers) -> String {
     let names = receivers
         .names()
@@ -165,7 +166,7 @@ fn describe(state: &State, id: AlertId, change: &Arc<Change>, now_ms: i64) -> Fi
         })
     });
     let mut groups = Vec::from_iter(groups);
-    // Each integration of a receiver is a destination.
+    // A receiver with several integrations yields the same group once for each.
     groups.dedup();
     let silences = state.silences.iter();
     let silences = silences.filter(|(_, it)| it.is_active(now_ms) && it.matches(change));

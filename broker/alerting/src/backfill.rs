@@ -1,9 +1,10 @@
-//! Tells incidents in history from those in records that have just arrived.
+//! Distinguishes historical incidents from those in newly arrived records.
 //!
-//! New rules, and a reset of a job before them, work off stored records first. Until they have,
-//! what was over when they were declared is not notified, unless it may stem from records that have
-//! arrived since (`new_records.rs`). After that, every incident is, however old its event time.
-//! Rules whose topics were all empty have no history.
+//! After new rules are declared, or a job upstream of them is reset, the stored records are
+//! processed first. During this backfill, incidents that had ended before the declaration are not
+//! notified, unless they may stem from records that have arrived since (`new_records.rs`).
+//! Afterwards, every incident is notified, however old its event time. Rules whose topics were all
+//! empty have no backfill.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,21 +30,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A backfill that has taken this long is polled at [`SLOW_POLL_INTERVAL`].
 const SHORT_MS: i64 = 30_000;
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// A job that has read its history closes the last windows once its partitions are idle. If they
-/// never are, records with old times keep arriving, and those are no history.
+/// How long to wait for a job that has read its history to close its last windows, which it does
+/// once its partitions are idle. If they never are, the old times are in new records, not history.
 const IDLE_MS_MAX: i64 = IDLE_TIMEOUT_MS + 3_000;
 
-/// Follows the jobs of one alert topic, one after the other. It has no I/O.
+/// Tracks the backfill through the jobs that feed one alert topic, upstream first. It does no I/O.
 #[derive(Debug)]
 struct Backfill {
     history_to_ms: i64,
-    /// How many jobs are through.
+    /// The number of jobs that have finished their backfill.
     done: usize,
     /// The next job must process what its sources had at this time.
     input_at_ms: i64,
-    /// When it was seen to have done so.
+    /// When that job was first observed to have processed that input.
     read_at_ms: Option<i64>,
-    /// Once all jobs are through: the ends of the alert topic.
+    /// The end offsets of the alert topic, set once all jobs have finished.
     ends: Option<BTreeMap<Place, i64>>,
 }
 
@@ -58,7 +59,8 @@ impl Backfill {
         }
     }
 
-    /// True once all results of the history are written. `chain` begins with the rules.
+    /// Advances by the jobs' progress. Returns true once all results of the history are written.
+    /// `chain` begins with the job of the rules.
     fn advance(&mut self, chain: &[&JobSummary], now_ms: i64) -> bool {
         let Some(job) = chain.iter().rev().nth(self.done) else {
             return !chain.is_empty();
@@ -109,7 +111,7 @@ pub(super) async fn run(
         let jobs = overview::list(&node, &statuses).await.into_iter();
         let jobs: Jobs = jobs.map(|job| (job.topic.clone(), job)).collect();
         let (mut known, now_ms) = (std::mem::take(&mut backfills), clock::now_ms());
-        // The status is that of the old version until a reset has taken over.
+        // Skip topics with a reset in progress: their status is still that of the old version.
         for (topic, to_ms, _) in open.into_iter().filter(|(.., is_reset)| !is_reset) {
             let known = (known.remove(&topic.topic_id)).filter(|it| it.history_to_ms == to_ms);
             let mut backfill = known.unwrap_or_else(|| Backfill::new(to_ms));
@@ -137,7 +139,7 @@ pub(super) async fn run(
     }
 }
 
-/// The ends of the partitions that have records. `None` if one does not answer.
+/// The end offsets of the topic's non-empty partitions. `None` if a partition does not respond.
 async fn ends(cluster: &BrokerCluster, topic: &AlertTopic) -> Option<BTreeMap<Place, i64>> {
     let mut ends = BTreeMap::new();
     for partition in 0..topic.partitions {

@@ -1,12 +1,12 @@
 //! Polls the jobs of the cluster, and appends what [`super::blind`] decides to the alert topics.
 //!
-//! The notifier reads these records back like all others, so its state says which blind alerts
-//! fire. A change is written once two polls in a row have asked for it, and once the notifier has
-//! read its partition as far as it went at the first of them. So a new leader does not repeat what
-//! the last one wrote, and a job that passes through a bad stretch of its backlog pages nobody.
+//! The notifier reads these records back like all others, so its state shows which blind alerts
+//! fire. A change is written once two consecutive polls have produced it, and the notifier has read
+//! its partition up to the end offset of the first poll. So a new leader does not repeat what the
+//! last one wrote, and a job that passes through a bad part of its backlog pages nobody.
 //!
-//! The alert topic may itself be what has failed. So no wait for it is long, and the notifier also
-//! gets each change directly.
+//! The alert topic itself may have failed. So all waits for it have short timeouts, and each change
+//! is also sent directly to the notifier.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,14 +31,15 @@ use super::state::Event;
 use super::topics::{AlertTopic, with_rules};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a partition of an alert topic may take to answer.
+/// The timeout for a request to a partition of an alert topic.
 const LOG_TIME_MAX: Duration = Duration::from_secs(4);
 /// How long a change waits for the notifier to read its partition.
 const READ_MS_MAX: i64 = 8_000;
-/// The same change is not written again within this time, even if the notifier had no room for it.
+/// The same change is not written again within this time, even if the notifier's limits rejected
+/// it.
 const REWRITE_AFTER_MS: i64 = 600_000;
 
-/// An alert, with the job and the kind of its cause, and the causes to store, if it is to fire.
+/// Identifies a desired change: the alert and, if it is to fire, its job, `expr` and causes.
 type Wish = (AlertId, Option<(String, String, Causes)>);
 
 /// A change that is to be written.
@@ -47,11 +48,11 @@ struct Wanted {
     topic: String,
     place: Place,
     change: Change,
-    /// Key and value.
+    /// The key and the value of the change's record.
     record: (String, String),
 }
 
-/// Instants are by the steady clock.
+/// The state of the polling task. Its times are from the monotonic clock.
 struct Writer {
     node: Arc<Node>,
     cluster: BrokerCluster,
@@ -59,12 +60,13 @@ struct Writer {
     mailbox: Mailbox,
     refresher: Arc<Refresher>,
     monitor: Monitor,
-    /// What the last poll asked for: since when, and the offset that the notifier is to reach.
+    /// The changes that the last poll produced, each with the time when it first appeared and the
+    /// offset that the notifier must reach before it is written.
     wished: BTreeMap<Wish, (i64, Option<i64>)>,
     written: BTreeMap<Wish, i64>,
 }
 
-/// Runs as long as the notifier does.
+/// Polls the jobs and writes blind alerts until the notifier stops.
 pub(super) async fn run(
     node: Arc<Node>,
     statuses: Arc<StatusRegistry>,
@@ -110,7 +112,7 @@ impl Writer {
         self.monitor.needed_fields = needed.collect();
         self.written
             .retain(|_, at_ms| now_ms - *at_ms < REWRITE_AFTER_MS);
-        // The positions come first: the alerts are then at least as new.
+        // Request the positions first, so that the alerts are at least as recent as they are.
         let (Reply::Positions(positions, _), Reply::BlindAlerts(mut firing)) = (
             request(&self.mailbox, || Request::Positions).await?,
             request(&self.mailbox, || Request::BlindAlerts).await?,
@@ -151,7 +153,8 @@ impl Writer {
         writes.into_iter().collect()
     }
 
-    /// `None` if the partition cannot be reached, or is empty: the notifier then has no position.
+    /// A partition's end offset. `None` if it is unreachable, or is empty, in which case the
+    /// notifier has no position in it.
     async fn end_of(&self, place: Place) -> Option<i64> {
         let log = self.cluster.log(place.topic, place.partition)?;
         timeout(LOG_TIME_MAX, log.catch_up()).await.ok()?.ok()?;

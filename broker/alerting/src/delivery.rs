@@ -1,4 +1,5 @@
-//! Runs the deliveries that the state has decided on, and reports their outcomes to it.
+//! Sends the notifications that the notifier's state has scheduled, and reports their outcomes to
+//! it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +21,7 @@ const PROGRESS_KEPT_MS_MIN: i64 = 2 * 3_600_000;
 /// A notification waits this long for the newest values of its alerts.
 const REFRESH_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The progress of the notifications that have arrived in part, each with the time of its expiry.
+/// The progress of partly delivered notifications, each with the time at which it expires.
 #[derive(Clone, Default)]
 pub struct Unfinished(Arc<Mutex<BTreeMap<GroupKey, (Progress, i64)>>>);
 
@@ -36,7 +37,7 @@ impl Unfinished {
     }
 }
 
-/// Makes one attempt, and reports its outcome.
+/// Refreshes a notification's alerts, makes one delivery attempt, and reports its outcome.
 pub async fn deliver(
     delivery: Delivery,
     receivers: Arc<Receivers>,
@@ -44,7 +45,7 @@ pub async fn deliver(
     mailbox: Mailbox,
     refresher: Arc<Refresher>,
 ) {
-    // A panic there must not keep the message from being sent.
+    // Refresh in a separate task, so that a panic in it cannot prevent the message from being sent.
     let stale = delivery.clone();
     let refreshing = tokio::spawn(async move { refreshed(stale, &refresher).await });
     let delivery = refreshing.await.unwrap_or(delivery);

@@ -1,9 +1,9 @@
 //! The rules for when a group's receiver is notified next.
 //!
-//! A group needs a message if an alert fires that its receiver has not heard of, or if one is over
-//! that the receiver still takes for firing. Such changes wait for `group_wait`, so that alerts
-//! which come together are sent together, and until `group_interval` has passed since the last
-//! message. Without changes, the message is repeated after `repeat_interval`.
+//! A group needs a message if an alert fires that its receiver has not been notified of, or if an
+//! alert has resolved that the receiver still considers firing. Such changes wait for `group_wait`,
+//! so that alerts which occur together are sent together, and until `group_interval` has passed
+//! since the last message. Without changes, the message is repeated after `repeat_interval`.
 
 use std::collections::BTreeSet;
 
@@ -13,36 +13,36 @@ use super::alert::AlertId;
 use super::policy::{Manner, Policy, REFRESH_INTERVAL_MS, RESOLVED_KEPT_MS};
 use super::silence::Hush;
 
-/// No time at all.
+/// The due time of a group for which nothing is scheduled.
 pub const NEVER: i64 = i64::MAX;
 
-/// The pause after a message that did not arrive. Each later one is twice as long.
+/// The backoff after a failed delivery. It doubles with each further failure.
 const PAUSE_MS: i64 = 2_000;
 const PAUSE_MS_MAX: i64 = 5 * 60_000;
 
-/// What the receiver of a group knows. This is kept in the log.
+/// What the receiver of a group has been notified of. This is persisted in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotifiedAlerts {
-    /// The alerts that the receiver takes for firing.
+    /// The alerts that the receiver considers firing.
     pub firing: BTreeSet<AlertId>,
-    /// Alerts that the receiver may take for firing or not, because a message about them may have
-    /// arrived or not. If such an alert fires, the receiver is notified again, and if it is over,
-    /// the receiver is notified of that.
+    /// Alerts that the receiver may or may not consider firing, because it is unknown whether a
+    /// message about them arrived. The receiver is notified again if such an alert fires, and also
+    /// if it has resolved.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub maybe: BTreeSet<AlertId>,
-    /// Those of `maybe` that fired and resolved without a message.
+    /// The alerts in `maybe` that fired and resolved before any message was sent.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unnotified: BTreeSet<AlertId>,
     /// The time of the last message that arrived, in milliseconds since the epoch.
     pub at: i64,
-    /// How often a message has been sent since, each time without an answer or with an error.
+    /// The number of attempts since `at`, all of which failed or got no response.
     #[serde(default)]
     pub tries: u32,
     #[serde(default)]
     pub tried_at: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The events that await a message, beyond those that it shows as examples.
+    /// The number of events that await a message, beyond those that it shows as examples.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub left_out: usize,
     /// Set for `group_interval` after a message that has left out events.
@@ -59,13 +59,13 @@ fn is_zero(count: &usize) -> bool {
 pub struct Member {
     pub id: AlertId,
     pub is_firing: bool,
-    /// When it was seen that the alert began or ceased to fire.
+    /// When the notifier observed that the alert started or stopped firing.
     pub changed_at: i64,
     pub hush: Hush,
 }
 
 impl NotifiedAlerts {
-    /// Whether the receiver has to hear when the alert is over.
+    /// Whether the receiver must be notified when the alert resolves.
     pub fn awaits_end(&self, id: AlertId) -> bool {
         self.firing.contains(&id) || self.maybe.contains(&id)
     }
@@ -78,19 +78,19 @@ impl NotifiedAlerts {
         }
     }
 
-    /// Whether there is nothing to remember.
+    /// Whether there is no state to persist.
     pub fn is_empty(&self) -> bool {
         self.firing.is_empty() && self.maybe.is_empty() && self.tries == 0 && !self.is_flooded
     }
 
-    /// Drops alerts that the receiver need not hear of any more.
+    /// Keeps only the alerts for which `is_kept` returns true.
     pub fn retain(&mut self, is_kept: impl Fn(&AlertId) -> bool) {
         self.firing.retain(&is_kept);
         self.unnotified.retain(&is_kept);
         self.maybe.retain(is_kept);
     }
 
-    /// When the next message may be sent after one that did not arrive.
+    /// The earliest time for a retry after a failed delivery, or `i64::MIN` if none has failed.
     fn retry_at(&self, pause_ms_max: i64) -> i64 {
         if self.tries == 0 {
             return i64::MIN;
@@ -104,7 +104,7 @@ impl NotifiedAlerts {
         (self.is_flooded).then(|| self.at + policy.group_interval_ms)
     }
 
-    /// When the group has to be looked at again. A message is due if that is not in the future.
+    /// The time at which to check the group again. A message is due if it is not in the future.
     pub fn due_at(
         &self,
         policy: &Policy,
@@ -120,7 +120,7 @@ impl NotifiedAlerts {
             Manner::Discarded => return NEVER,
             Manner::Refreshed => self.refresh_due_at(members, now_ms),
         };
-        // After a longer pause, the alerts that the Alertmanager has would expire.
+        // Cap the backoff at the refresh interval, or the Alertmanager's alerts would expire.
         due_at.max(self.retry_at(REFRESH_INTERVAL_MS))
     }
 
@@ -142,7 +142,7 @@ impl NotifiedAlerts {
             if needs_notification {
                 changes_at = changes_at.min(member.changed_at + policy.group_wait_ms);
             } else if is_notified {
-                // Whoever silenced the alert wanted to hear of it again at the end.
+                // Notify again when a silence ends, as whoever silenced the alert expects.
                 let again_at = ended_at.filter(|ended_at| *ended_at > self.at);
                 changes_at = changes_at.min(again_at.unwrap_or(NEVER));
                 repeat_at = repeat_at.min(self.at + policy.repeat_interval_ms);
@@ -170,10 +170,10 @@ impl NotifiedAlerts {
     }
 }
 
-/// Whether an Alertmanager is to hear of the alert.
+/// Whether the alert must be sent to a downstream Alertmanager.
 ///
-/// A silence holds back alerts that began during it. One that the Alertmanager knows already is
-/// refreshed all the same: otherwise the Alertmanager would take it for resolved and say so.
+/// A silence suppresses only alerts that began during it. An alert that the Alertmanager already
+/// has is still refreshed, or the Alertmanager would report it as resolved.
 pub fn is_refreshed(member: &Member, now_ms: i64) -> bool {
     match member.hush {
         _ if !member.is_firing => now_ms < member.changed_at + RESOLVED_KEPT_MS,

@@ -1,11 +1,12 @@
-//! The memory that an alert takes, so that many large alerts cannot exhaust the broker's.
+//! Estimates and reduces the size of alerts, so that many large ones cannot exhaust the broker's
+//! memory.
 
 use serde_json::Value;
 
 use super::alert::Change;
 use super::alert::bounds::truncated;
 
-/// What an entry of a map or list takes besides its text.
+/// The overhead of a map or list entry, excluding its text.
 const ENTRY_BYTES: usize = 64;
 /// The length of the texts that [`shorten`] keeps.
 const SHORT_BYTES_MAX: usize = 256;
@@ -36,7 +37,7 @@ fn member_bytes((name, value): (&String, &Value)) -> usize {
     name.len() + json_bytes(value)
 }
 
-/// Keeps what identifies and routes the alert, and the start of what describes it.
+/// Shrinks a change: keeps what identifies and routes the alert, and truncates its descriptions.
 pub fn shorten(change: &mut Change) {
     let summary = truncated(&change.summary(), SHORT_BYTES_MAX);
     change.annotations = [("summary".to_owned(), summary)].into();

@@ -1,5 +1,5 @@
 //! The part of the notifier's state that passes to a standby and back: the built-in alerts, what
-//! their receivers know of them, and the silences.
+//! their receivers were notified of, and the silences.
 
 use std::collections::BTreeSet;
 
@@ -29,8 +29,8 @@ impl State {
         records
     }
 
-    /// Merges the records of a standby, so that its notifications are not repeated and get their
-    /// resolutions. Doing so twice changes nothing.
+    /// Merges the records of a standby, so that its notifications are not repeated and their
+    /// resolutions are sent. This is idempotent.
     pub(crate) fn adopt(&mut self, records: Vec<Record>, now_ms: i64) -> Step {
         let mut adopted = Vec::new();
         for record in records {
@@ -65,7 +65,8 @@ impl State {
         alert.is_some_and(|alert| alert.topic_id == TOPIC_ID)
     }
 
-    /// The end is not compared: the standby's copy may be from before the silence was ended.
+    /// True if a silence with the same start and matchers exists. The end is not compared, since
+    /// the standby's copy may predate the ending of the silence.
     fn has_silence(&self, silence: &Silence) -> bool {
         let mut known = self.silences.values();
         known.any(|it| it.starts_at == silence.starts_at && it.matchers == silence.matchers)

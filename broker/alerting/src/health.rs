@@ -1,7 +1,7 @@
-//! How a receiver has responded lately: whether it fails, and whether it has asked for a pause.
+//! The recent health of a receiver: whether it is failing, and whether it has requested a pause.
 //!
-//! This is kept in memory. A new leader knows the errors of pending notifications from the log, and
-//! learns the rest from its own attempts.
+//! This is kept only in memory. A new leader reads the errors of pending notifications from the
+//! log, and rebuilds the rest from its own attempts.
 
 /// After a pause, a receiver gets one notification at a time for this long.
 const THROTTLED_FOR_MS: i64 = 10 * 60_000;
@@ -9,9 +9,9 @@ const THROTTLED_FOR_MS: i64 = 10 * 60_000;
 /// What an attempt has shown about the receiver, besides its result.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Feedback {
-    /// The receiver wants no requests for this long.
+    /// The time for which the receiver has asked not to be sent requests.
     pub retry_after_ms: Option<i64>,
-    /// Recipients that were rejected for good, with the reasons, although others were accepted.
+    /// The recipients that were permanently rejected, with the reasons, while others were accepted.
     pub rejected: Option<String>,
 }
 
@@ -25,9 +25,9 @@ pub(crate) struct ReceiverState {
 
 #[derive(Debug)]
 pub(crate) struct Failing {
-    /// The first failure since the receiver last worked.
+    /// The time of the first failure since the last success.
     pub since: i64,
-    /// That of the latest failure.
+    /// The reason for the latest failure.
     pub reason: String,
 }
 

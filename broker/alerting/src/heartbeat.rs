@@ -28,7 +28,7 @@ const NAME: &str = "Watchdog";
 /// A heartbeat that has failed is sent again after this time, if its interval is longer.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 
-/// Runs as long as the notifier does.
+/// Sends the heartbeats until the notifier stops, restarting them when the receivers change.
 pub(super) async fn run(mailbox: Mailbox, mut receivers: watch::Receiver<Arc<Receivers>>) {
     loop {
         let current = Arc::clone(&receivers.borrow_and_update());
@@ -84,7 +84,7 @@ async fn beat(mailbox: Mailbox, receivers: Arc<Receivers>, name: String, interva
             content: Content::default(),
             result,
         };
-        // If this fails, the next heartbeat reports on the receiver.
+        // Ignore a failure to report the outcome: the next heartbeat reports one again.
         let report = Request::Event(Event::Attempted(outcome, feedback));
         drop(ask(mailbox.upgrade(), report).await);
         sleep_until(began + pause).await;

@@ -1,4 +1,4 @@
-//! When alerts fired, as far as the alert topics and memory have it.
+//! The history of when alerts fired, limited by what the alert topics retain and by memory.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 use super::alert::{AlertId, Change, State};
 use super::footprint;
 
-/// The most changes that are remembered. Each takes about 2 KiB.
+/// The maximum number of changes in the history. Each takes about 2 KiB.
 pub const CHANGES_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
-/// A flood of events leaves room for the alerts.
+/// The maximum number of events in the history, so that a flood of them leaves room for alerts.
 const EVENTS_MAX: usize = CHANGES_MAX / 5;
-/// Fewer are remembered if they take more memory than this.
+/// The memory limit of the history. The oldest changes are dropped beyond it.
 const BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 32 << 20 };
 
-/// What matters in the history of an alert.
+/// An alert's state, reduced to the distinctions that the history shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     Pending,
@@ -54,10 +54,10 @@ pub struct History {
     entries: VecDeque<Entry>,
     /// The memory that `entries` take.
     bytes: usize,
-    /// The events among them by their times, each with its topic.
+    /// The events in `entries`, keyed by time, each with its topic.
     events: BTreeMap<i64, Vec<(String, Arc<Change>)>>,
     events_count: usize,
-    /// The phases of alerts that go on.
+    /// The current phase of each pending or firing alert.
     phases: BTreeMap<AlertId, Phase>,
     /// The time up to which changes were dropped or never read.
     missing_until: Option<i64>,
@@ -70,7 +70,7 @@ pub struct Span {
     pub topic: String,
     pub phase: Phase,
     pub from: i64,
-    /// `None` while it goes on.
+    /// The end of the span, or `None` while it is ongoing.
     pub to: Option<i64>,
     /// The change that began it, and the one that ended it.
     pub first: Arc<Change>,
@@ -80,7 +80,7 @@ pub struct Span {
 impl History {
     pub fn note(&mut self, topic: &str, change: &Arc<Change>) {
         let id = AlertId::new(topic, change);
-        // A dismissed alert is still repeated for a while.
+        // Ignore repeats of a dismissed alert, which continue for a while.
         if change.lacks_data && !self.phases.contains_key(&id) {
             return;
         }
@@ -146,12 +146,12 @@ impl History {
         }
     }
 
-    /// Notes that changes before this one are unknown.
+    /// Records that the history is incomplete before this change.
     pub(crate) fn note_missing_until(&mut self, change: &Change) {
         self.note_missing_before(change.window_end.milliseconds());
     }
 
-    /// Notes that changes before this time are unknown.
+    /// Records that the history is incomplete before this time.
     pub(crate) fn note_missing_before(&mut self, time_ms: i64) {
         self.missing_until = self.missing_until.max(Some(time_ms));
     }
@@ -166,8 +166,8 @@ impl History {
         Some(ends.fold(missing_until, i64::max))
     }
 
-    /// The spans that touch the time from `from` to `to`, by topic and name of the alert, in the
-    /// order in which they began.
+    /// The spans that overlap `from..=to`, grouped by topic and alert name, in order of their
+    /// start.
     pub fn spans(&self, from: i64, to: i64) -> BTreeMap<(String, String), Vec<Span>> {
         let mut open: BTreeMap<AlertId, Span> = BTreeMap::new();
         let mut spans = Vec::new();

@@ -1,31 +1,31 @@
-//! Incidents that were over before the notifier could notify them.
+//! Incidents that ended before a notification could be sent.
 //!
-//! An alert may be shorter than `group_wait`. Or it fires and resolves within a moment, because its
-//! source delivers minutes at a time, or its job catches up. Its receivers are then notified once,
-//! of an alert that is over.
+//! An alert may be shorter than `group_wait`. It may also fire and resolve almost at once, because
+//! its source delivers minutes of data at a time, or its job is catching up. Its receivers then get
+//! a single notification, of a resolved alert.
 
 use super::alert::{Change, State};
 use super::blind::RECOVERED;
 use super::posted::is_posted;
 use super::silence::Silence;
 
-/// An Alertmanager passes on only what fires, so it gets such an incident as firing for this long.
-/// That exceeds its default `group_wait` and `group_interval` together.
+/// How long such an incident is sent to an Alertmanager as firing, since it forwards only firing
+/// alerts. This exceeds the sum of its default `group_wait` and `group_interval`.
 pub const HELD_MS: i64 = 6 * 60_000;
-/// The `reason` of such an alert in a message.
+/// The `reason` in the message about an alert that resolved before it was notified.
 const REASON: &str = "it resolved before it could be notified";
 
-/// The bounds within which an incident is history; see [`super::backfill`].
+/// The time bounds within which an incident counts as historical; see [`super::backfill`].
 #[derive(Debug, Clone, Copy)]
 pub struct Past {
     pub to_ms: i64,
-    /// The least event time of the records that have arrived since.
+    /// The earliest event time of the records that have arrived since the backfill began.
     pub arrived_from_ms: Option<i64>,
 }
 
 impl Past {
     fn has(self, end: &Change) -> bool {
-        // The window of an event may be empty.
+        // Compare the start as well as the end, since the window of an event may be empty.
         let (start_ms, end_ms) = (
             end.window_start.milliseconds(),
             end.window_end.milliseconds(),
@@ -40,9 +40,9 @@ pub fn duration_ms(end: &Change) -> i64 {
     end.window_end.milliseconds() - end.began_at().milliseconds()
 }
 
-/// True if the change is an event or ends an incident, and nobody has silenced it. Any other
-/// `reason` than these says that somebody has ended the alert. Posted alerts arrive live, so they
-/// have no such incidents.
+/// True if the change is an event or ends an incident, and is neither historical nor silenced. A
+/// `reason` other than expiry or recovery means that somebody ended the alert. Posted alerts arrive
+/// live, so they have no such incidents.
 pub fn needs_notification<'s>(
     end: &Change,
     mut silences: impl Iterator<Item = &'s Silence>,
@@ -58,7 +58,7 @@ pub fn needs_notification<'s>(
         && !silences.any(|it| (it.is_active(now_ms) || covers(it)) && it.matches(end))
 }
 
-/// The end of an incident, for a receiver that has not heard of its beginning.
+/// Copies the end of an incident, with a `reason` that says that its start was never notified.
 pub fn unnotified(end: &Change) -> Change {
     Change {
         reason: Some(match &end.reason {

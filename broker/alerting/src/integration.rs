@@ -1,4 +1,4 @@
-//! An entry of `slack_configs` or the like in an `alertmanager.yml`: what it says beyond its
+//! The settings of an entry of `slack_configs` or the like in an `alertmanager.yml`, other than its
 //! address and its policy.
 
 use std::collections::BTreeMap;
@@ -13,10 +13,10 @@ use super::message::Message;
 #[derive(Debug, Default)]
 pub struct Integration {
     pub receiver: String,
-    /// By Alertmanager's names.
+    /// The content settings, keyed by their names in Alertmanager's configuration.
     pub content: BTreeMap<String, Content>,
     pub library: Arc<Library>,
-    /// 0 for all.
+    /// The maximum number of alerts in a message. 0 means no limit.
     pub max_alerts: usize,
     /// Why nothing can be sent, such as a missing secret.
     pub fault: Option<String>,
@@ -32,7 +32,7 @@ pub enum Content {
 }
 
 impl Integration {
-    /// Gives a message its receiver's name, and Alertmanager's order and number of alerts.
+    /// Sets a message's receiver name, and sorts and truncates its alerts as Alertmanager does.
     pub fn arrange(&self, message: &mut Message) {
         message.receiver.clone_from(&self.receiver);
         message.alerts.sort_by(|left, right| {
@@ -49,8 +49,8 @@ impl Integration {
         }
     }
 
-    /// The settings as an object, without those whose templates fail. `text` renders a template,
-    /// and gets its innermost name.
+    /// Renders the settings as a JSON object, omitting those whose templates fail. `text` renders
+    /// one template, given the innermost name of its setting.
     pub fn render(&self, text: impl Fn(&str, &Template) -> Result<String, String>) -> Value {
         let settings = self.content.iter().filter_map(|(setting, content)| {
             let value = content.render(setting, &text).inspect_err(|reason| {
@@ -79,7 +79,8 @@ impl Content {
             Self::Flag(flag) => Ok(Value::Bool(*flag)),
             Self::List(items) => items.iter().map(|it| it.render(name, text)).collect(),
             Self::Map(entries) => (entries.iter())
-                // The keys of `details` are the operator's, and name no setting.
+                // Keep the name `details` for its entries, whose keys are user-defined, not
+                // settings.
                 .map(|(key, it)| {
                     Ok((
                         key,

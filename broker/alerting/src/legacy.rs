@@ -1,19 +1,20 @@
-//! Alerts that an earlier release has stored under other labels than their records yield now: with
-//! `""` for NULL, or with a label that is not truncated.
+//! Alerts that an earlier release stored under labels other than those that their records yield in
+//! this release: with `""` for NULL, or with a label that is not truncated.
 //!
-//! Receivers know such an alert by its old labels, so it keeps them and its id until it is gone.
+//! Receivers identify such an alert by its old labels, so it keeps them and its id until it is
+//! removed.
 
 use std::collections::BTreeMap;
 
 use super::alert::{AlertId, Change, NULL_COLUMNS};
 use super::records::Alert;
 
-/// The stored id of each such alert, by the id that its labels have today.
+/// Maps the id that a legacy alert would have in this release to the id under which it is stored.
 #[derive(Debug, Default)]
 pub struct LegacyIds(BTreeMap<AlertId, AlertId>);
 
 impl LegacyIds {
-    /// Notes an alert that is stored under `id`.
+    /// Registers an alert that is stored under `id`, if this release would give it another id.
     pub fn insert(&mut self, id: AlertId, alert: &Alert) {
         let mut change = Change::clone(&alert.change);
         change.truncate();

@@ -8,10 +8,10 @@
 //! ```
 //!
 //! One broker of the cluster does this: the leader of the only partition of `__alert_state`. The
-//! topic is created with the first alert topic, alert, silence, route or heartbeat.
-//! It has the positions in the alert topics, what each receiver was notified of, and the silences.
-//! `machine` runs [`state`] over it, as [`streamgauge_coordinators::coordinator`] runs the
-//! coordinators of groups, so that a new leader goes on where the last one was.
+//! topic is created with the first alert topic, alert, silence, route or heartbeat. It stores the
+//! positions in the alert topics, what each receiver was notified of, and the silences. `machine`
+//! runs [`state`] over it, as [`streamgauge_coordinators::coordinator`] runs the coordinators of
+//! groups, so that a new leader resumes where the last one stopped.
 //!
 //! [`state`] decides by the rules of `routing`, [`due`] and [`policy`], and [`recipients`] explains
 //! its decisions. [`send`] puts messages into the formats of the receivers, which [`receivers`]
@@ -111,25 +111,25 @@ use state::{Event, Reported};
 
 /// The notifier's topic has one partition.
 const PARTITION: i32 = 0;
-/// The log is written anew once it has grown by this many records, and by twice what the state
-/// takes.
+/// The state is rewritten once the log has grown by this many records, and by at least twice the
+/// number of records in the last rewrite.
 const GROWTH_MIN: i64 = 10_000;
 const GROWTH_LOOK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long to wait before the reader is started again after a panic.
 const PANIC_DELAY: Duration = Duration::from_secs(10);
 
-/// The notifier of this broker. It does something only while the broker leads its partition.
+/// The notifier of this broker. It is active only while the broker leads its partition.
 pub struct Notifier {
     coordinators: Coordinators<NotifierMachine>,
     receivers: watch::Sender<Arc<Receivers>>,
-    /// What is wrong with the receivers' file since it was last read.
+    /// The error from the last attempt to load the receivers' file, if any.
     problem: watch::Sender<Option<String>>,
-    /// What the present leadership has read.
+    /// The history of the alerts that were read during the current leader term.
     history: ArcSwap<Mutex<History>>,
     /// The jobs of this broker; see [`Notifier::watch_jobs`].
     jobs: OnceLock<Arc<StatusRegistry>>,
     refresher: Arc<Refresher>,
-    /// The tasks of the present leadership.
+    /// The background tasks of the current leader term.
     tasks: Mutex<JoinSet<()>>,
     monitor: Mutex<monitor::Shared>,
 }
@@ -168,23 +168,24 @@ impl Notifier {
         self.receivers.subscribe()
     }
 
-    /// What is wrong with the receivers' file since it was last read.
+    /// The error from the last attempt to load the receivers' file, if any.
     pub fn problem(&self) -> Option<String> {
         self.problem.borrow().clone()
     }
 
-    /// Keeps the receivers in step with their file, until the broker stops.
+    /// Reloads the receivers whenever their file changes, until the broker stops.
     pub async fn follow_receivers(&self, path: PathBuf, page_url: String) {
         receivers::follow(path, page_url, &self.receivers, &self.problem).await;
     }
 
-    /// From the next leadership on, rules whose jobs are blind raise an alert. `jobs` has those of
-    /// this broker; the other brokers are asked for theirs.
+    /// Enables alerts for rules whose jobs are blind, from the next leader term on. `jobs` has the
+    /// status of this broker's jobs. That of the others is requested from their brokers.
     pub fn watch_jobs(&self, jobs: &Arc<StatusRegistry>) {
         self.jobs.get_or_init(|| Arc::clone(jobs));
     }
 
-    /// Knows the health of rules while this broker leads, and finds the newest values of alerts.
+    /// The refresher, which finds the newest values of alerts, and holds the health of rules while
+    /// this broker leads.
     pub fn refresher(&self) -> &Refresher {
         &self.refresher
     }
@@ -253,7 +254,7 @@ impl Notifier {
         *tasks = JoinSet::new();
     }
 
-    /// The alerts of the moment, at most so many.
+    /// An overview of the current alerts, listing at most `alerts_max` of them.
     pub async fn overview(&self, alerts_max: usize) -> Result<Overview, ErrorCode> {
         match self.ask(Request::Overview(alerts_max)).await? {
             Reply::Overview(overview) => Ok(*overview),
@@ -261,7 +262,7 @@ impl Notifier {
         }
     }
 
-    /// The receivers of [`Notifier::overview`] alone.
+    /// The health of the receivers: that part of [`Notifier::overview`] without the alerts.
     pub async fn health(&self) -> Result<BTreeMap<String, Health>, ErrorCode> {
         match self.ask(Request::Receivers).await? {
             Reply::Receivers(receivers) => Ok(receivers),
@@ -277,7 +278,7 @@ impl Notifier {
         }
     }
 
-    /// Returns the silence's id; `None` if there are too many.
+    /// Adds a silence and returns its id, or `None` if there are too many silences.
     pub async fn silence(&self, silence: Silence) -> Result<Option<u64>, ErrorCode> {
         match self.ask(Request::Silence(silence)).await? {
             Reply::Silenced(id) => Ok(id),
@@ -301,7 +302,7 @@ impl Notifier {
         }
     }
 
-    /// Returns whether there was such a silence.
+    /// Ends a silence. Returns false if it does not exist or has already ended.
     pub async fn end_silence(&self, id: u64) -> Result<bool, ErrorCode> {
         match self.ask(Request::EndSilence(id)).await? {
             Reply::Ended(was_there) => Ok(was_there),
@@ -325,13 +326,13 @@ impl Notifier {
         }
     }
 
-    /// Looks something up in the history.
+    /// Calls `look` with the alert history, under its lock.
     pub fn look_back<T>(&self, look: impl FnOnce(&History) -> T) -> T {
         let history = self.history.load();
         look(&history.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Sends a message to each integration of a receiver that says it is a test.
+    /// Sends a test message to each integration of a receiver.
     pub async fn test(&self, receiver: &str, now_ms: i64) -> Result<(), TestError> {
         let (receivers, mut reasons) = (self.receivers(), Vec::new());
         for id in receivers.routing.integrations_of(&receiver.to_owned()) {
@@ -351,7 +352,7 @@ impl Notifier {
         let receivers = self.receivers();
         let found = receivers.by_name.get(receiver).ok_or(TestError::Unknown)?;
         let states: &[bool] = match found.target {
-            // No incident is to stay open.
+            // Also resolve the test alert, so that no incident stays open.
             Target::PagerDuty(_) => &[true, false],
             _ => &[true],
         };
@@ -365,7 +366,7 @@ impl Notifier {
                 return Err(TestError::Failed(reason));
             }
         }
-        // This fails only if no notifier runs here, and then there is no failure to clear.
+        // Clear the receiver's failure. This fails only if no notifier runs here, so there is none.
         let passed = Request::Event(Event::TestPassed(receiver.to_owned()));
         drop(self.ask(passed).await);
         Ok(())
@@ -447,14 +448,14 @@ async fn pass_on_policies(mailbox: Mailbox, mut receivers: watch::Receiver<Arc<R
     }
 }
 
-/// Has the state written anew from time to time, and deletes the log before it. Otherwise the log
-/// would grow with every change of an alert.
+/// Periodically rewrites the whole state, and deletes the log before it. Otherwise the log would
+/// grow with every change of an alert.
 async fn keep_log_short(mailbox: Mailbox, partition: PartitionHandle) {
     let view = Arc::clone(partition.view());
     let (mut begin, mut written) = (view.log_start_offset(), 0);
     loop {
         tokio::time::sleep(GROWTH_LOOK_INTERVAL).await;
-        // What comes before this offset is in the state that is written next.
+        // The rewritten state covers all records before this offset, so they can be deleted.
         let end = view.high_watermark();
         if end - begin < GROWTH_MIN.max(2 * written) {
             continue;

@@ -1,5 +1,5 @@
-//! The notifier's [`State`] as a coordinator: requests come in, and messages leave once what they
-//! rest on is committed.
+//! The notifier's [`State`] as a coordinator. It handles requests, and sends a message only once
+//! the records that it depends on are committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,26 +20,26 @@ use super::records::{Place, Record, Stored};
 use super::silence::{Matched, Silence};
 use super::state::{Delivery, Event, State, Step};
 
-/// A mailbox does not keep the notifier alive.
+/// A weak sender of requests to the notifier, which does not keep the notifier alive.
 pub type Mailbox = mpsc::WeakSender<Envelope<NotifierMachine>>;
 
 pub enum Request {
     Event(Event),
-    /// Asks where to read the alert topics on.
+    /// Requests the offsets from which to continue reading the alert topics.
     Positions,
     Silence(Silence),
     EndSilence(u64),
-    /// Asks for so many alerts at most.
+    /// Requests an overview with at most this many alerts.
     Overview(usize),
-    /// Writes everything anew, so that the log before can be deleted.
+    /// Rewrites the whole state, so that the earlier log can be deleted.
     WriteAll,
-    /// Asks for the alerts of blind rules that fire.
+    /// Requests the firing alerts about blind rules.
     BlindAlerts,
     /// Asks for the health of the receivers.
     Receivers,
     /// Asks for the state that a standby needs; the built-in alerts come first.
     BuiltIn,
-    /// Takes that state back from a standby.
+    /// Merges the built-in state back from a standby.
     Adopt(Vec<Record>),
     /// The receivers file has changed.
     Reload,
@@ -49,24 +49,25 @@ pub enum Request {
     Silences,
     /// Asks for the active alerts that a silence would match.
     Matched(Silence),
-    /// Dismisses the alerts that match, in somebody's name.
+    /// Dismisses the matching alerts. The string names who dismissed them.
     Dismiss(Vec<Matcher>, String),
-    /// Its reply is [`Reply::Done`], once its records are committed.
+    /// Runs a function on the state. The reply is [`Reply::Done`], once its records are committed.
     Call(Call),
 }
 
-/// Gets the state and the time.
+/// A function that is called with the state and the current time in milliseconds.
 type Call = Box<dyn FnOnce(&mut State, i64) -> Step + Send>;
 
 impl Request {
-    /// The result counts only once the request has its reply.
+    /// Wraps `decide` in a request, and returns a receiver for its result. The result is valid only
+    /// once the request has its reply.
     pub fn call<T: Send + 'static>(
         decide: impl FnOnce(&mut State, i64) -> (Step, T) + Send + 'static,
     ) -> (Request, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
         let call = move |state: &mut State, now_ms| {
             let (step, result) = decide(state, now_ms);
-            // The caller may have left.
+            // Ignore the error if the caller has dropped the receiver.
             drop(sender.send(result));
             step
         };
@@ -93,17 +94,17 @@ impl Request {
 #[derive(Debug)]
 pub enum Reply {
     Done,
-    /// With the [`Event::Backfilled`] of each alert topic.
+    /// The read positions, and the time of each alert topic's last [`Event::Backfilled`].
     Positions(BTreeMap<Place, i64>, BTreeMap<Uuid, i64>),
     /// The id of the new silence; `None` if there are too many.
     Silenced(Option<u64>),
-    /// Whether there was such a silence.
+    /// Whether the silence existed and had not ended yet.
     Ended(bool),
     Overview(Box<Overview>),
     Recipients(Box<Recipients>),
     BuiltIn(Vec<Record>),
     Receivers(BTreeMap<String, Health>),
-    /// By the id of their alert topic.
+    /// The firing alerts about blind rules, by the id of their alert topic.
     BlindAlerts(BTreeMap<Uuid, Vec<Arc<Change>>>),
     Silences(BTreeMap<u64, Silence>),
     Matched(Matched),
@@ -111,7 +112,7 @@ pub enum Reply {
 
 pub enum Effect {
     Send(Delivery),
-    /// Changes that no alert topic has, each with its topic, for the history.
+    /// Adds changes that are in no alert topic to the history, each with its topic's name.
     Note(Vec<(String, Arc<Change>)>),
 }
 

@@ -17,7 +17,7 @@ pub struct Matcher {
     pub name: String,
     pub value: String,
     test: Test,
-    /// The memory of its pattern.
+    /// The memory that the compiled pattern uses.
     bytes: usize,
     dialect: Dialect,
 }
@@ -32,7 +32,7 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    /// The name of a label as Alertmanager has it.
+    /// Returns Alertmanager's name for the label that this dialect calls `name`.
     pub(crate) fn label_name(self, name: &str) -> &str {
         match (self, name) {
             (Self::Native, ALERT) => ALERT_NAME,
@@ -57,7 +57,7 @@ enum Test {
 }
 
 impl Matcher {
-    /// The label has exactly this value.
+    /// Creates a matcher that requires the label `name` to equal `value`.
     pub fn equal(name: &str, value: &str) -> Matcher {
         Matcher {
             name: known_name(name).to_owned(),
@@ -68,7 +68,7 @@ impl Matcher {
         }
     }
 
-    /// The label matches this regular expression.
+    /// Creates a matcher that requires the label `name` to match the regex `value`.
     pub(crate) fn like(name: &str, value: &str, budget: &mut RegexBudget) -> Result<Self, String> {
         let equal = Matcher::equal("_", value).to_string();
         let like = Matcher::parse_within(&equal.replacen('=', "=~", 1), budget)?;
@@ -76,14 +76,14 @@ impl Matcher {
         Ok(Matcher { name, ..like })
     }
 
-    /// Reads conditions that commas separate and braces may enclose: `{shop="a", team=db}`.
+    /// Parses a comma-separated list of matchers, optionally in braces: `{shop="a", team=db}`.
     pub(crate) fn parse_list(text: &str, budget: &mut RegexBudget) -> Result<Vec<Self>, String> {
         let text = text.trim();
         let inner = text.strip_prefix('{').and_then(|it| it.strip_suffix('}'));
         let matchers = split_list(inner.unwrap_or(text)).map(|part| {
             let part = with_double_quotes(part);
             let mut matcher = Matcher::parse_within(&part, budget)?;
-            // Any other name would be read, and then match nothing.
+            // Reject unquoted names with these characters, which would parse but match nothing.
             let is_plain = !matcher.name.contains(['{', '}', '\'', ' ']);
             let name = unquoted(&matcher.name).filter(|name| is_plain || *name != matcher.name);
             let name =
@@ -116,7 +116,7 @@ impl Matcher {
             let name = name.and_then(unquoted);
             let name =
                 name.ok_or_else(|| format!("{part:?} does not begin with a label's name"))?;
-            // A value without quotes has escapes too.
+            // Process escape sequences in unquoted values too.
             let unescaped = unquoted(&format!("\"{part}\""));
             let matcher = Matcher::parse_within(unescaped.as_deref().unwrap_or(part), budget)?;
             Ok(matcher.on(&name, Dialect::Alertmanager))
@@ -124,7 +124,7 @@ impl Matcher {
         matchers.collect()
     }
 
-    /// The same condition on the label that has this name in a dialect.
+    /// Changes the matcher to test the label `name`, as interpreted in `dialect`.
     pub(crate) fn on(self, name: &str, dialect: Dialect) -> Matcher {
         let name = match dialect {
             Dialect::Native => known_name(name).to_owned(),
@@ -146,7 +146,7 @@ impl Matcher {
         Matcher::parse_within(text, &mut RegexBudget::for_request())
     }
 
-    /// Reads one of several conditions whose patterns share a budget.
+    /// Parses one matcher. Its regex counts against `budget`, which several matchers share.
     pub fn parse_within(text: &str, budget: &mut RegexBudget) -> Result<Matcher, String> {
         let expected = || format!("{text:?} is not a label matcher such as shop=\"amber\"");
         let at = text.find(['=', '!']).ok_or_else(expected)?;
@@ -162,7 +162,7 @@ impl Matcher {
         let used_before = budget.used_bytes();
         let mut pattern = || {
             let mut compile = |pattern: &str| budget.compile(&format!("^(?:{pattern})$"));
-            // A stored silence may have a pattern that only Rust's syntax allows.
+            // Fall back to Rust's regex syntax, which a stored silence may use.
             let pattern =
                 compile(&from_go(&value)).or_else(|reason| compile(&value).or(Err(reason)));
             pattern.map_err(|reason| format!("{text:?}: {reason}"))
@@ -190,7 +190,7 @@ impl Matcher {
         self.matches_value(self.dialect.label(change, &self.name).unwrap_or_default())
     }
 
-    /// Whether alerts without the label match.
+    /// Whether the matcher matches an alert that lacks the label.
     pub fn matches_nothing(&self) -> bool {
         self.matches_value("")
     }
@@ -225,7 +225,8 @@ fn split_list(text: &str) -> impl Iterator<Item = &str> {
     parts.filter(|part| !part.trim().is_empty())
 }
 
-/// NULL counts as a missing label, except for a matcher that mentions `null`.
+/// Whether all matchers match the alert. A NULL label counts as missing, unless the matcher's value
+/// contains `null`.
 pub(crate) fn all_match(matchers: &[Matcher], change: &Change) -> bool {
     matchers.iter().all(|matcher| {
         match change.is_null(&matcher.name) && !matcher.value.contains(NULL) {
@@ -235,7 +236,7 @@ pub(crate) fn all_match(matchers: &[Matcher], change: &Change) -> bool {
     })
 }
 
-/// Replaces single or typographic quotes around the value of a label or a matcher.
+/// Replaces single or typographic quotes around a label or matcher value with double quotes.
 pub(crate) fn with_double_quotes(text: &str) -> String {
     let quotes = [('\'', '\''), ('‘', '’'), ('“', '”'), ('„', '“')];
     let replaced = quotes.into_iter().find_map(|(open, close)| {
@@ -246,7 +247,7 @@ pub(crate) fn with_double_quotes(text: &str) -> String {
     replaced.unwrap_or_else(|| text.to_owned())
 }
 
-/// Refuses a value without quotes in which another label follows, as in `a=b c=d`.
+/// Rejects an unquoted value that appears to contain another label, as in `a=b c=d`.
 pub(crate) fn refuse_several(text: &str, value: &str) -> Result<(), String> {
     match value.split([' ', ';']).skip(1).any(begins_with_label) {
         true => Err(format!(
@@ -266,7 +267,7 @@ pub(crate) fn is_name(text: &str) -> bool {
     !text.is_empty() && !text.contains(|it: char| it.is_whitespace() || "!:;,{}'\"".contains(it))
 }
 
-/// The alert's name has two names.
+/// Normalises the label name `alertname` to its native alias `alert`.
 fn known_name(name: &str) -> &str {
     match name {
         ALERT_NAME => ALERT,
@@ -274,7 +275,7 @@ fn known_name(name: &str) -> &str {
     }
 }
 
-/// Takes the quotes off a value, if it has any.
+/// Unquotes and unescapes a value if it is quoted. Returns `None` if the quoting is invalid.
 fn unquoted(text: &str) -> Option<String> {
     let Some(inner) = text.strip_prefix('"') else {
         return Some(text.to_owned());
@@ -286,7 +287,7 @@ fn unquoted(text: &str) -> Option<String> {
             '"' => break,
             '\\' => match letters.next()? {
                 'n' => value.push('\n'),
-                // A pattern has escapes of its own.
+                // Keep the backslash of other escapes, which belong to the regex.
                 letter if !matches!(letter, '"' | '\\') => value.extend(['\\', letter]),
                 letter => value.push(letter),
             },
@@ -311,7 +312,7 @@ impl PartialEq for Matcher {
     }
 }
 
-/// How a stored matcher names the label `alert`, rather than the alert's name.
+/// In a stored matcher, denotes a label called `alert`. Unquoted, that means the alert's name.
 const QUOTED_ALERT: &str = "\"alert\"";
 
 impl Serialize for Matcher {

@@ -1,4 +1,4 @@
-//! A message about a group of alerts, and the words that people read in it.
+//! A notification about a group of alerts, and its human-readable text.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -10,11 +10,11 @@ use super::records::{EVENTS, ROUTE};
 use super::state::{Delivery, Reported};
 use super::view;
 
-/// The plain text names this many alerts, and counts the rest.
+/// The maximum number of alerts listed in the plain text. The rest are only counted.
 const ALERTS_IN_TEXT_MAX: usize = 200;
-/// The limit for the alerts' names in a title, and again for their labels.
+/// The maximum length of the alert names in a title, and separately of their labels.
 const TITLE_PART_BYTES_MAX: usize = 200;
-/// The longest line of the plain text.
+/// The maximum length of a line in the plain text.
 pub(crate) const LINE_BYTES_MAX: usize = 4_096;
 
 /// PagerDuty's severities, the highest first.
@@ -27,7 +27,7 @@ pub(crate) enum Severity {
 }
 
 impl Severity {
-    /// A label that is missing or says something else counts as an error.
+    /// Parses the alert's `severity` label. A missing or unknown value gives `Error`.
     pub fn of(change: &Change) -> Severity {
         Severity::named(change.label("severity").unwrap_or_default())
     }
@@ -51,16 +51,16 @@ impl Severity {
     }
 }
 
-/// A notification. The formats of the receivers are made from this.
+/// A notification, from which each receiver's payload is built.
 pub struct Message {
     pub receiver: String,
-    /// What the alerts have in common by the receiver's `group_by`.
+    /// The group's values for the labels in `group_by`.
     pub group: BTreeMap<String, String>,
-    /// The firing ones come first.
+    /// The alerts to report, with firing alerts first.
     pub alerts: Vec<Reported>,
-    /// Alerts that are not named.
+    /// The number of alerts omitted from `alerts`.
     pub left_out: usize,
-    /// Where people find the page.
+    /// The base URL of the web UI.
     pub external_url: String,
 }
 
@@ -89,19 +89,19 @@ impl Message {
         first.filter(|change| change.is_event)
     }
 
-    /// True if an alert is over of which the receiver has not heard before.
+    /// Whether the message has an alert that resolved before the receiver was notified of it.
     pub(crate) fn has_unnotified(&self) -> bool {
         self.alerts.iter().any(|alert| is_unnotified(&alert.change))
     }
 
-    /// The firing alerts first, and among them the most severe.
+    /// Returns the alerts with firing ones first, then by descending severity.
     pub(crate) fn by_importance(&self) -> impl Iterator<Item = &Reported> {
         let mut alerts = Vec::from_iter(&self.alerts);
         alerts.sort_by_cached_key(|alert| (!alert.is_firing, Severity::of(&alert.change)));
         alerts.into_iter()
     }
 
-    /// The names of the alerts, as far as a title has room.
+    /// Joins the distinct alert names, truncated to fit in a title.
     fn names(&self) -> String {
         let (mut names, mut bytes) = (Vec::new(), 0);
         for alert in self.by_importance() {
@@ -114,7 +114,7 @@ impl Message {
         truncated(&names.join(", "), TITLE_PART_BYTES_MAX)
     }
 
-    /// Stays the same for all messages about a group.
+    /// Returns the key that identifies the alert group in all of its messages.
     pub fn group_key(&self) -> String {
         self.group_key_in(None)
     }
@@ -146,7 +146,8 @@ impl Message {
         self.common(Change::all_labels)
     }
 
-    /// Like [`Message::link`] for some of the alerts. A time range reaches up to `now_ms`.
+    /// Returns the web UI link for `alerts`, or an empty string if there is no external URL. The
+    /// time range of a firing alert's chart ends at `now_ms`.
     pub(crate) fn link_to(&self, alerts: &[Reported], now_ms: i64) -> String {
         match (self.external_url.as_str(), alerts) {
             ("", _) => String::new(),
@@ -155,7 +156,7 @@ impl Message {
         }
     }
 
-    /// What happened, in a line: `RevenueDropped (shop amber) is firing`.
+    /// Returns a one-line summary, such as `RevenueDropped (shop amber) is firing`.
     pub fn title(&self) -> String {
         let firing = self.alerts.iter().filter(|alert| alert.is_firing).count();
         let over = self.alerts.len() - firing;
@@ -196,7 +197,7 @@ impl Message {
         self.text_with(|alerts| self.link_to(alerts, 0), |_| None)
     }
 
-    /// `templated` can replace the lines of an alert.
+    /// Renders the plain text. If `templated` returns text for an alert, that replaces its lines.
     pub(crate) fn text_with(
         &self,
         link_to: impl Fn(&[Reported]) -> String,
@@ -233,7 +234,7 @@ impl Message {
     }
 }
 
-/// The columns of the alert's group, or all its labels if the record does not say which these are.
+/// Formats the alert's grouping columns, or all its labels if the record has no such columns.
 fn columns(change: &Change) -> Vec<String> {
     let labels = match change.group.is_empty() {
         true => Vec::from_iter(change.shown_labels()),
@@ -259,7 +260,7 @@ pub(crate) fn annotations(change: &Change) -> BTreeMap<&str, &str> {
         .collect()
 }
 
-/// State, time and labels in a line.
+/// Formats the alert's name, state, time and labels as one line.
 pub fn details(change: &Change, is_firing: bool) -> String {
     let (began, ended) = (change.began_at(), ended_at(change));
     let state = match is_firing {
@@ -281,7 +282,7 @@ pub fn details(change: &Change, is_firing: bool) -> String {
         .to_owned()
 }
 
-/// The rule's condition, and what it sees now.
+/// Formats the rule's condition with its current value.
 pub fn condition(change: &Change) -> String {
     match change.value.is_null() || change.is_event {
         true => change.expr.clone(),
@@ -289,7 +290,7 @@ pub fn condition(change: &Change) -> String {
     }
 }
 
-/// When the alert was over: at the end of the window that showed it.
+/// Returns when the alert resolved: the end of the window that resolved it.
 pub fn ended_at(change: &Change) -> Time {
     change.window_end.max(change.began_at())
 }

@@ -1,8 +1,8 @@
-//! Follows the records that arrive while rules evaluate their history; see `backfill.rs`.
+//! Tracks source records that arrive while rules are backfilling; see `backfill.rs`.
 //!
-//! An incident is history only if it is known to precede these records, and the results that a job
-//! had yet to write before its reset. While the records cannot be read, the decision waits. After
-//! [`WAIT_MS_MAX`], all incidents are notified.
+//! An incident counts as historical only if it is known to precede both these records and the
+//! results that a job had yet to write before its reset. While the records cannot be read, the
+//! decision is deferred. After [`WAIT_MS_MAX`], all incidents are notified.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,14 +20,15 @@ use super::topics::{history_ends, unwritten_from_ms};
 
 /// How long the sources of one alert topic are read before the other topics get their turn.
 const TURN: Duration = Duration::from_secs(2);
-/// Outlasts a leader election. The newer changes of the alert topic wait too.
+/// How long to retry failed reads. This outlasts a leader election, but also delays the alert
+/// topic's newer changes.
 const WAIT_MS_MAX: i64 = 10_000;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct NewRecordReaders {
     node: Arc<Node>,
     schemas: Arc<dyn SchemaRegistry>,
-    /// By alert topic.
+    /// The readers, keyed by alert topic id.
     readers: BTreeMap<Uuid, Reader>,
 }
 
@@ -38,10 +39,10 @@ struct Reader {
     stall: Stall,
 }
 
-/// The outcome of one turn.
+/// The outcome of reading for at most one `TURN`.
 #[derive(Debug, Clone, Copy)]
 enum Read {
-    /// All records are read, and this is their least event time.
+    /// All new records have been read. Contains their minimum event time.
     Complete(Option<i64>),
     Partial,
     Failed,
@@ -60,9 +61,10 @@ impl NewRecordReaders {
         }
     }
 
-    /// The least event time that a backfill's new records may have; pending while that is open.
-    /// Call this after reading the changes that it is to apply to, whose records are stored by
-    /// then. `ended` has the last backfill of each alert topic that is over.
+    /// Returns a lower bound for the event times of records that arrived during a backfill, or
+    /// `Pending` until it is known. Call this after reading the alert changes to classify, so that
+    /// their source records are already stored. `ended` has each alert topic's last finished
+    /// backfill.
     pub async fn least_ms(
         &mut self,
         (topic, topic_id): (&str, Uuid),

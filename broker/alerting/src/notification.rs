@@ -1,4 +1,4 @@
-//! A [`Message`] with what the receivers file adds to it: its route and the receiver's templates.
+//! A [`Message`] with its settings from the receivers file: its route and templates.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use super::posted::GeneratorUrls;
 use super::state::Reported;
 use super::template::{self, Markup, Place, Templates, Writer, as_text, runbook};
 
-/// The year 1, which stands for no time in Go.
+/// Go's zero time (the year 1), which means that a time is unset.
 const NO_TIME_MS: i64 = -62_135_596_800_000;
-/// The longest title from a template, which is the limit of PagerDuty.
+/// The maximum length of a templated title, which is PagerDuty's limit.
 const TITLE_BYTES_MAX: usize = 1_024;
 
 pub struct Notification {
@@ -27,27 +27,28 @@ pub struct Notification {
     /// The id of the group's route, if it has one.
     pub route: Option<String>,
     pub templates: Templates,
-    /// Only with an `alertmanager.yml`.
+    /// The receiver's integration, if the receivers file is an `alertmanager.yml`.
     pub integration: Option<Arc<Integration>>,
     /// Alertmanager's key of the route.
     pub route_key: Option<String>,
     pub generator_urls: GeneratorUrls,
-    /// The time of sending, up to which the charts of firing alerts reach.
+    /// The send time, which is where the linked charts of firing alerts end.
     pub now_ms: i64,
 }
 
 impl Notification {
-    /// See [`Message::link`].
+    /// Returns the link for the whole message: to its only alert, or to the list of alerts.
     pub fn link(&self) -> String {
         self.link_for(&self.alerts)
     }
 
-    /// The view that explains one alert. Empty without a web UI.
+    /// Returns the link to one alert's details, or an empty string if there is no web UI.
     pub fn link_of(&self, alert: &Reported) -> String {
         self.link_for(std::slice::from_ref(alert))
     }
 
-    /// A posted alert has no chart here, and links to its sender.
+    /// Returns the link for `alerts`. A single posted alert has no chart, so it links to its
+    /// sender.
     fn link_for(&self, alerts: &[Reported]) -> String {
         let only = alerts.first().filter(|_| alerts.len() == 1);
         let posted = only.and_then(|alert| self.generator_urls.link(&alert.change));
@@ -59,7 +60,7 @@ impl Notification {
         posted.map_or_else(|| self.link_of(alert), str::to_owned)
     }
 
-    /// See [`Integration::render`]. Null without an integration.
+    /// Renders the integration's content with [`Integration::render`]. Null without an integration.
     pub fn content(&self, markup: fn(&str) -> Markup) -> Json {
         self.integration.as_ref().map_or(Json::Null, |integration| {
             let render = self.renderer(&integration.library);
@@ -67,7 +68,7 @@ impl Notification {
         })
     }
 
-    /// Renders the templates of an `alertmanager.yml`.
+    /// Returns a function that renders an `alertmanager.yml` template for this message.
     pub fn renderer(
         &self,
         library: &Library,
@@ -84,7 +85,8 @@ impl Notification {
             };
             let mut output = render(&data)?;
             if output.text.len() > markup.bytes_max {
-                // Not all alerts have room, so resolved ones must not crowd out those that fire.
+                // The output is too long. Render again with firing alerts first, so that truncation
+                // drops the resolved ones.
                 output = render(&self.of_message(self.by_importance()))?;
                 output.text += &format!("… (alerts: {})", self.alerts.len());
             }
@@ -95,7 +97,7 @@ impl Notification {
         }
     }
 
-    /// Has Alertmanager's form if the receivers file has.
+    /// Returns a webhook's `groupKey`, in Alertmanager's format for an `alertmanager.yml`.
     pub fn webhook_group_key(&self) -> String {
         if self.integration.is_none() {
             return self.group_key();
@@ -105,12 +107,13 @@ impl Notification {
         format!("{route}:{{{}}}", labels.join(", "))
     }
 
-    /// Stays the same for all messages about a group, and differs between routes.
+    /// Returns the key that identifies the alert group in all of its messages. It includes the
+    /// route.
     pub fn group_key(&self) -> String {
         self.message.group_key_in(self.route.as_deref())
     }
 
-    /// A firing and a resolved alert, on which to try templates.
+    /// Builds a notification with one firing and one resolved alert, for validating templates.
     pub(crate) fn sample() -> Notification {
         let change =
             built_in_alert::firing("Sample", Default::default(), String::new(), None, 0, 0);
@@ -128,7 +131,7 @@ impl Notification {
         })
     }
 
-    /// Fails if a native receiver's `title` or `text` asks for a field that it cannot have.
+    /// Fails if a native receiver's `title` or `text` template refers to an unavailable field.
     pub(crate) fn check_fields(template: &Template, is_title: bool) -> Result<(), String> {
         let sample = Notification::sample();
         let data = match sample.alerts.first().filter(|_| !is_title) {
@@ -151,7 +154,7 @@ impl Notification {
         )
     }
 
-    /// An alert by the receiver's template `text`, if it has one that does not fail.
+    /// Renders an alert with the receiver's `text` template. `None` if there is none or it fails.
     pub fn templated_text(
         &self,
         alert: &Reported,
@@ -162,7 +165,8 @@ impl Notification {
         template::render(text, &data, str::to_owned, escape, values_bytes_max)
     }
 
-    /// `None` also if it would be blank. No format has markup in its title.
+    /// Renders the receiver's `title` template. Returns `None` if there is none, it fails, or the
+    /// result is blank. Titles are plain text in every format.
     fn templated_title(&self) -> Option<String> {
         let title = self.templates.title.as_ref()?;
         let data = self.of_message(self.alerts.iter());
@@ -171,9 +175,9 @@ impl Notification {
         Some(truncated(title.trim(), TITLE_BYTES_MAX)).filter(|title| !title.is_empty())
     }
 
-    /// The message as Alertmanager gives it to templates, with its alerts in this order.
+    /// Builds Alertmanager's template data for the message, with `alerts` in the given order.
     fn of_message<'m>(&'m self, alerts: impl Iterator<Item = &'m Reported>) -> Value<'m> {
-        // Each of these reads all alerts, so it is computed once.
+        // Compute these once, outside the closure, because each iterates over all alerts.
         let alerts = Value::List(alerts.map(|alert| self.of_alert(alert)).collect());
         let (labels, annotations) = (self.common_labels(), self.common(annotations));
         let status = status(self.is_firing());
@@ -214,7 +218,8 @@ impl Notification {
         })
     }
 
-    /// The value of a placeholder. Of several alerts, it has only what they have in common.
+    /// Returns a placeholder's value. For several alerts, the value is empty unless they all share
+    /// it.
     fn placeholder<'m>(&self, name: &str, alerts: &[Reported]) -> Option<Value<'m>> {
         let common = |of: &dyn Fn(&Change) -> Option<String>| {
             let mut texts = alerts.iter().map(|alert| of(&alert.change));

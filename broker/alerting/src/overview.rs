@@ -1,5 +1,4 @@
-//! What the notifier tells of itself: the alerts of the moment, who has heard of them, and what
-//! holds messages up.
+//! The notifier's status report: active alerts, who has been notified, and delivery failures.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,29 +13,29 @@ use super::silence::Silence;
 use super::state::State;
 use super::template::runbook;
 
-/// Times are in milliseconds since the epoch.
+/// A snapshot of the notifier's status. Times are in milliseconds since the epoch.
 #[derive(Debug, Default)]
 pub struct Overview {
-    /// The most important ones first, up to the wanted number.
+    /// The active alerts, most important first, up to the requested number.
     pub alerts: Vec<Shown>,
-    /// How many alerts fire, those that are silenced included.
+    /// The number of firing alerts, including silenced ones.
     pub firing: usize,
     pub pending: usize,
     pub silences: BTreeMap<u64, Silence>,
-    /// Those that are configured, and those that alerts name although they are not.
+    /// The status of each receiver that is configured, or that a firing alert names.
     pub receivers: BTreeMap<String, Health>,
-    /// Alerts that found no room, and of which nobody is notified.
+    /// The number of alerts dropped at the notifier's limits, of which nobody is notified.
     pub left_out: u64,
 }
 
-/// An alert that goes on.
+/// An active (firing or pending) alert.
 #[derive(Debug)]
 pub struct Shown {
     pub topic: String,
     pub change: Arc<Change>,
-    /// The silence that lasts longest.
+    /// The id of the matching silence that ends last.
     pub silence: Option<u64>,
-    /// The receivers that know of the alert, each with the time of the last message.
+    /// The receivers that have been notified of the alert, each with the time of the last message.
     pub notified: BTreeMap<String, i64>,
     pub recipients: Recipients,
     /// The URL of the alert's runbook.
@@ -44,23 +43,23 @@ pub struct Shown {
     pub can_dismiss: bool,
 }
 
-/// How it goes with the messages to a receiver.
+/// The delivery status of a receiver.
 #[derive(Debug, Default)]
 pub struct Health {
     pub is_configured: bool,
-    /// When a message arrived last.
+    /// The time of the last successful delivery.
     pub sent_at: Option<i64>,
-    /// Messages that have not arrived yet.
+    /// The number of messages awaiting delivery.
     pub waiting: usize,
-    /// The latest failure. It stays until a message or a test has arrived.
+    /// The latest delivery error. It is cleared when a message or a test is delivered.
     pub error: Option<String>,
     pub failing_since: Option<i64>,
-    /// Failed attempts since this broker has taken over.
+    /// The number of failed attempts since this broker became the notifier's leader.
     pub failures: u64,
 }
 
 impl State {
-    /// Shows at most `alerts_max` alerts.
+    /// Builds the status report, listing at most `alerts_max` alerts.
     pub fn overview(&self, alerts_max: usize, now_ms: i64) -> Overview {
         let going_on = self.alerts.iter();
         let going_on = going_on.filter(|(_, alert)| !alert.change.state.is_over());
@@ -78,7 +77,7 @@ impl State {
             .map(|(id, alert)| {
                 let silence = self.silence_over(&alert.change, now_ms);
                 let is_loud = alert.change.state.is_firing() && silence.is_none();
-                // The latest first.
+                // Sort the most recent alerts first.
                 let age = std::cmp::Reverse(alert.change.began_at());
                 let severity = severity(&alert.change);
                 (
@@ -129,7 +128,7 @@ impl State {
         }
     }
 
-    /// The alerts of blind rules that fire, by the id of their alert topic.
+    /// Returns the firing `RuleBlind` and `ResultsIncomplete` alerts, keyed by alert topic id.
     pub fn blind_alerts(&self) -> BTreeMap<Uuid, Vec<Arc<Change>>> {
         let mut by_topic: BTreeMap<Uuid, Vec<Arc<Change>>> = BTreeMap::new();
         for alert in self.alerts.values() {
@@ -174,7 +173,7 @@ impl State {
             }
             if group.notified.error.is_some() {
                 health.error.clone_from(&group.notified.error);
-                // The failure may be from before this broker has taken over.
+                // Fall back to the stored attempt time, as the failure may predate this leadership.
                 health.failing_since.get_or_insert(group.notified.tried_at);
             }
         }
@@ -182,7 +181,8 @@ impl State {
     }
 }
 
-/// Knows more words than [`Severity::of`], which must not lower what PagerDuty gets.
+/// Returns the severity for sorting. It recognises more low severities than [`Severity::of`], where
+/// they would lower the severity sent to PagerDuty.
 fn severity(change: &Change) -> Severity {
     let label = change.label("severity").unwrap_or_default();
     match label.to_ascii_lowercase().as_str() {

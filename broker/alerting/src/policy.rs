@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 use super::alert::Change;
 use super::matcher::Dialect;
 
-/// An Alertmanager hears of its alerts again at this interval. It takes an alert for resolved if it
-/// has heard nothing for [`REFRESHED_FOR_MS`].
+/// The interval at which alerts are resent to an Alertmanager. It treats an alert as resolved after
+/// [`REFRESHED_FOR_MS`] without a refresh.
 pub const REFRESH_INTERVAL_MS: i64 = 60_000;
 pub const REFRESHED_FOR_MS: i64 = 4 * REFRESH_INTERVAL_MS;
-/// An Alertmanager hears of a resolved alert for this long, in case that it was not there.
+/// How long a resolved alert is resent to an Alertmanager, in case that was unreachable.
 pub const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
 
-/// How one receiver wants to be notified.
+/// The grouping and timing settings of one receiver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
     pub manner: Manner,
-    /// Alerts that agree in these labels share a message.
+    /// Alerts with equal values for these labels share a message.
     pub group_by: GroupBy,
     /// How long the first message of a group waits for more alerts.
     pub group_wait_ms: i64,
-    /// The least time between two messages of a group, unless they repeat each other.
+    /// The minimum time between two messages of a group, other than repeats.
     pub group_interval_ms: i64,
     /// The time after which a message is repeated if nothing has changed.
     pub repeat_interval_ms: i64,
@@ -33,8 +33,8 @@ pub struct Policy {
 pub enum Manner {
     /// The receiver gets a message about what has changed in a group.
     Messages,
-    /// The receiver hears of all alerts again and again, and groups them itself. This is what an
-    /// Alertmanager expects.
+    /// The receiver periodically gets all alerts and groups them itself, as an Alertmanager
+    /// expects.
     Refreshed,
     /// The receiver gets nothing.
     Discarded,
@@ -63,8 +63,8 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// The defaults of a native receivers file. A page neither waits behind a ticket nor shares
-    /// its incident, and whatever has fired is sent.
+    /// The defaults for a native receivers file. Alerts are grouped by name and severity, so a page
+    /// is neither delayed by a ticket nor merged into its incident. Short alerts are sent too.
     pub fn native() -> Policy {
         Policy {
             group_by: GroupBy::Labels(["alert", "severity"].map(str::to_owned).into()),
@@ -73,7 +73,7 @@ impl Policy {
         }
     }
 
-    /// The labels that the alert's group has in common. The alert's name is called `alertname`.
+    /// Returns the labels that identify the alert's group, with the alert's name as `alertname`.
     pub fn group_of(&self, change: &Change) -> BTreeMap<String, String> {
         self.group_in(Dialect::Native, change)
     }

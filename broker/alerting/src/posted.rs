@@ -1,8 +1,8 @@
 //! Alerts that other programs post, as Prometheus does to an Alertmanager.
 //!
-//! Like the built-in alerts they have no topic, and go straight into the notifier's state. Their
-//! labels identify them, whoever sends them and to whichever broker. `state/postings.rs` decides
-//! when they resolve.
+//! Like the built-in alerts, they have no topic and are written directly to the notifier's state.
+//! They are identified by their labels alone, regardless of the sender or the receiving broker.
+//! `state/postings.rs` decides when they resolve.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,22 +15,22 @@ use uuid::Uuid;
 use super::alert::{ALERT_NAME, AlertId, Change, bounds};
 use super::template::URL;
 
-/// Takes the place of the alert topic and of the source topic. No topic can have this name.
+/// The placeholder alert topic and source topic of posted alerts. It is not a valid topic name.
 pub const TOPIC: &str = "(posted)";
 pub(crate) const TOPIC_ID: Uuid = Uuid::max();
 
-/// The most labels of an alert, and the most annotations.
+/// The maximum number of labels per alert, and separately of annotations.
 const ENTRIES_MAX: usize = 200;
 const NAME_BYTES_MAX: usize = 1_024;
 const URL_BYTES_MAX: usize = 16 << 10;
-/// Chat messages have no room for a longer link.
+/// The maximum length of a link, so that it fits in chat messages.
 const LINK_BYTES_MAX: usize = 3_000;
 
 pub fn is_posted(change: &Change) -> bool {
     change.source == TOPIC
 }
 
-/// An alert as its sender states it. Times are in milliseconds since the epoch.
+/// An alert as posted by its sender. Times are in milliseconds since the epoch.
 #[derive(Debug, Clone, Default)]
 pub struct Posted {
     pub labels: BTreeMap<String, String>,
@@ -41,7 +41,8 @@ pub struct Posted {
 }
 
 impl Posted {
-    /// The alert as it fires, within the bounds of any alert. The error is for the sender.
+    /// Validates the alert and converts it to a firing change, truncated to the usual size limits.
+    /// The error message is returned to the sender.
     pub(crate) fn firing(&self, now_ms: i64) -> Result<Change, String> {
         let mut labels = self.labels.clone();
         labels.retain(|_, value| !value.is_empty());
@@ -63,7 +64,7 @@ impl Posted {
             return Err("endsAt is before startsAt".to_owned());
         }
         let name = bounds::label(&labels.remove(ALERT_NAME).unwrap_or_default());
-        // The sender's clock may be ahead.
+        // Clamp the start to the current time, because the sender's clock may be ahead.
         let start = self.starts_at.unwrap_or(now_ms).min(now_ms);
         let mut change = Change {
             annotations: self.annotations.clone(),
@@ -74,7 +75,7 @@ impl Posted {
         Ok(change)
     }
 
-    /// `timeout_ms` is the lifetime of an alert without an end.
+    /// Builds the alert's stored `Posting`. Without `ends_at`, it expires after `timeout_ms`.
     pub(crate) fn posting(&self, timeout_ms: i64, now_ms: i64) -> Posting {
         let url = Some(&self.generator_url).filter(|url| url.len() <= URL_BYTES_MAX);
         Posting {
@@ -93,29 +94,29 @@ pub struct Posting {
     pub generator_url: String,
 }
 
-/// The reply to a sender about the alerts of its request.
+/// The result of a request that posts alerts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Receipt {
     /// The index of each invalid alert, and its error.
     pub invalid: Vec<(usize, String)>,
-    /// The number of new alerts that found no room.
+    /// The number of new alerts dropped at the notifier's limits.
     pub left_out: usize,
-    /// The number of firing alerts that no route leads to a receiver.
+    /// The number of firing alerts that are not routed to any receiver.
     pub unrouted: usize,
 }
 
-/// Where the senders of some posted alerts explain them.
+/// The `generatorURL`s of posted alerts, which link back to their senders.
 #[derive(Debug, Clone, Default)]
 pub struct GeneratorUrls(pub(crate) BTreeMap<AlertId, Arc<Posting>>);
 
 impl GeneratorUrls {
-    /// As it was posted, and perhaps empty. `None` for other alerts.
+    /// Returns the URL as posted, which may be empty, or `None` if the alert was not posted.
     pub fn raw(&self, change: &Change) -> Option<&str> {
         let id = is_posted(change).then(|| AlertId::new(TOPIC, change))?;
         Some(&self.0.get(&id)?.generator_url)
     }
 
-    /// Only an HTTP URL, and without a character that could end a link in markup.
+    /// Returns the URL, percent-encoded for use in markup. `None` if it is too long or not HTTP(S).
     pub fn link(&self, change: &Change) -> Option<String> {
         let is_http = |url: &&str| url.starts_with("https://") || url.starts_with("http://");
         let link = utf8_percent_encode(self.raw(change).filter(is_http)?, URL).to_string();

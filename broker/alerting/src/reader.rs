@@ -1,7 +1,7 @@
-//! Reads the alert topics, and hands what they say to the notifier and to the history.
+//! Reads the alert topics, and passes their state changes to the notifier and the history.
 //!
-//! The notifier's state has the offsets from which reading goes on. The history is only in memory,
-//! so that after a change of leader the latest changes are read once more for it.
+//! The notifier's state stores the offsets at which reading resumes. The history is only in memory,
+//! so a new leader rereads the latest changes to rebuild it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,16 +29,16 @@ use super::state::Event;
 use super::topics::{AlertTopic, alert_topics, history_to_ms, repeated_to_ms};
 
 const READ_BYTES_MAX: usize = 1 << 20;
-/// Bounds the records of one read after decompression. The rest is read again.
+/// The maximum decompressed bytes processed per read. The next read fetches the rest again.
 const DECOMPRESSED_BYTES_MAX: usize = 8 << 20;
 /// How long to wait after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Partitions that could not be opened are tried again at this interval.
+/// The retry interval for partitions that could not be opened.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// In a topic that is read for the first time, an incident that ended longer ago is history.
+/// When a topic is first read, incidents that ended longer ago than this are not notified.
 const FIRST_READ_MS: i64 = 3_600_000;
 
-/// What the reader sees of the cluster.
+/// The reader's handles to the cluster, the schema registry and the receivers.
 pub struct Surroundings {
     pub node: Arc<Node>,
     pub cluster: BrokerCluster,
@@ -50,7 +50,7 @@ pub struct Surroundings {
 #[derive(Debug)]
 pub struct Resigned;
 
-/// Asks the notifier, and again as long as it cannot answer.
+/// Sends a request to the notifier, retrying until it responds or this broker resigns.
 pub async fn request(mailbox: &Mailbox, request: impl Fn() -> Request) -> Result<Reply, Resigned> {
     loop {
         let sender = mailbox.upgrade().ok_or(Resigned)?;
@@ -68,15 +68,15 @@ struct Source {
     topic: String,
     log: Arc<dyn JobLog>,
     next_offset: i64,
-    /// The notifier has everything before this offset.
+    /// The notifier has received all changes before this offset.
     known_offset: i64,
-    /// True until the first change is read, if older ones were left out.
+    /// True if older changes were skipped. It is reset when the first change is read.
     is_cut: bool,
-    /// The end of the records that were there before any notifier read the topic.
+    /// The end offset of the records that existed before any notifier read the topic.
     unread_to: i64,
 }
 
-/// Runs as long as the notifier does.
+/// Reads the alert topics until the notifier stops running on this broker.
 pub async fn read(
     surroundings: Surroundings,
     mailbox: Mailbox,
@@ -128,7 +128,7 @@ struct Reader {
     history: Arc<Mutex<History>>,
     positions: BTreeMap<Place, i64>,
     sources: BTreeMap<Place, Source>,
-    /// The topics that the notifier was told of.
+    /// The set of alert topics last reported to the notifier.
     topics: Option<BTreeSet<Uuid>>,
     new_records: NewRecordReaders,
 }
@@ -150,8 +150,8 @@ impl Reader {
         };
         let mut there = ids(&topics);
         if self.topics.as_ref() != Some(&there) {
-            // A broker that lags may not know yet of a topic that its predecessor has read. Its
-            // alerts must not be taken for resolved.
+            // Catch up on metadata first. A lagging broker may lack a topic that the previous
+            // leader has read, and would treat that topic's alerts as resolved.
             if self.surroundings.node.catch_up().await.is_ok() {
                 topics = self.alert_topics();
                 there = ids(&topics);
@@ -195,8 +195,9 @@ impl Reader {
         let next_offset = known_offset.clamp(start, of_history);
         let mut is_cut = next_offset > start;
         if start > 0 {
-            // The log has lost its oldest changes. Without a retention time to tell their age, they
-            // may reach up to the first change that is left, or up to now.
+            // The oldest changes have been deleted, so record a gap in the history. Without
+            // time-based retention, it may extend to the first remaining change, or to the present
+            // in an empty log.
             let is_empty = start >= log.stable_offset();
             match self.retention_ms(topic).or(is_empty.then_some(0)) {
                 Some(age_ms) => {
@@ -206,7 +207,7 @@ impl Reader {
                 None => is_cut = true,
             }
         }
-        // The rules of a new topic say themselves what is history.
+        // Skip the first-read cutoff for a new topic, whose backfill defines what is historical.
         let declared = self
             .surroundings
             .node
@@ -226,13 +227,13 @@ impl Reader {
         true
     }
 
-    /// `None` unless the topic's retention goes by time alone.
+    /// Returns the topic's `retention.ms`, or `None` unless retention is purely time-based.
     fn retention_ms(&self, topic: &str) -> Option<i64> {
         let config = self.surroundings.node.topics.by_name(topic)?.config();
         (config.retention_ms >= 0 && config.retention_bytes < 0).then_some(config.retention_ms)
     }
 
-    /// Reads a piece of each partition. Returns whether there was anything to read.
+    /// Reads the next chunk of each partition. Returns whether there was anything to read.
     async fn read_on(&mut self) -> Result<bool, Resigned> {
         let mut has_read = false;
         for (place, source) in &mut self.sources {
@@ -248,7 +249,7 @@ impl Reader {
                     has_read = true;
                     continue;
                 }
-                // Only the history wants these changes, and new ones must not wait for them.
+                // Skip these changes rather than delay new ones, as only the history needs them.
                 Err(error)
                     if error.is_of_remote_store() && source.next_offset < source.known_offset =>
                 {
@@ -334,8 +335,8 @@ impl Reader {
     }
 }
 
-/// The changes in a piece of an alert topic, from an offset on. If they are too many, the chunk
-/// ends earlier.
+/// Decodes the changes in `chunk` from offset `from`. If they exceed the size limit, stops early
+/// and lowers `chunk.next_offset`.
 async fn changes(topic: &str, chunk: &mut Chunk, from: i64) -> Vec<(i64, Change)> {
     let mut bytes = 0;
     let mut changes = Vec::new();

@@ -13,12 +13,12 @@ use super::policy::{GroupBy, Manner, Policy};
 use super::routing::Destination;
 use super::state::State;
 
-/// Where an alert goes. Times are in milliseconds since the epoch.
+/// An alert's receivers and their delivery status. Times are in milliseconds since the epoch.
 #[derive(Debug, Default, Serialize)]
 pub struct Recipients {
     pub receivers: Vec<Recipient>,
     pub inhibited_by: Option<Inhibitor>,
-    /// Why `receivers` is empty, and the remedy.
+    /// If `receivers` is empty, the reason and a hint on how to fix it.
     pub no_receiver: Option<&'static str>,
 }
 
@@ -30,14 +30,14 @@ pub struct Recipient {
     pub status: Status,
     /// Why nothing is sent at present.
     pub reason: Option<String>,
-    /// When that ends, if it is known.
+    /// When `reason` ceases to apply, if that is known.
     pub until: Option<i64>,
-    /// Only in a preview, and not for an Alertmanager.
+    /// The grouping settings. Set only in a preview, and not for an Alertmanager receiver.
     #[serde(flatten)]
     pub grouping: Option<Grouping>,
 }
 
-/// The first that applies.
+/// An alert's delivery status for one receiver. If several apply, the first is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
@@ -47,7 +47,7 @@ pub enum Status {
     Silenced,
     Inhibited,
     Muted,
-    /// Only in a preview.
+    /// The alert would be sent. Used only in a preview.
     WouldSend,
     Sent,
     Failing,
@@ -69,11 +69,12 @@ pub struct Inhibitor {
     pub fingerprint: String,
 }
 
-/// A status, its reason and its end.
+/// A status, the reason for it, and the time at which it ends.
 type Finding = (Status, Option<String>, Option<i64>);
 
-/// A firing alert for a preview. A label is written as `name=value`, and a text without `=` is the
-/// alert's name. One text can hold several labels, as in `{team=db, severity="page"}`.
+/// Builds a hypothetical firing alert for a preview. A label is written as `name=value`, and a
+/// string without `=` is the alert's name. One string can hold several labels, as in `{team=db,
+/// severity="page"}`.
 pub fn imagined(labels: &[&str], notify: &[&str], at_ms: i64) -> Result<Change, String> {
     imagined_in(Dialect::Native, labels, notify, at_ms)
 }
@@ -102,7 +103,7 @@ pub(crate) fn imagined_in(
     Ok(change)
 }
 
-/// Splits at each comma outside of quotes that another label follows.
+/// Splits a list of labels at each unquoted comma that is followed by another label.
 fn split_labels(text: &str) -> Vec<&str> {
     let text = text.trim();
     let inner = text.strip_prefix('{').and_then(|it| it.strip_suffix('}'));
@@ -119,7 +120,8 @@ fn split_labels(text: &str) -> Vec<&str> {
     parts
 }
 
-/// Refuses what is probably mistyped, because it would match no route and look like a result.
+/// Parses `name=value` or a bare alert name. Rejects likely typos, which would match no route and
+/// give a misleading preview.
 fn parse_label(text: &str) -> Result<(&str, &str), String> {
     let Some((name, value)) = text.split_once('=') else {
         return match is_name(text.trim()) {
@@ -144,7 +146,7 @@ fn parse_label(text: &str) -> Result<(&str, &str), String> {
 }
 
 impl State {
-    /// `id` is `None` for a preview of an alert that does not exist.
+    /// Returns an alert's receivers and their status. `id` is `None` for a hypothetical alert.
     pub(crate) fn recipients(
         &self,
         id: Option<AlertId>,
@@ -177,7 +179,7 @@ impl State {
                 grouping: policy.filter(|_| id.is_none()).and_then(grouping),
             }
         };
-        // A receiver has come as far as the slowest of its integrations.
+        // Report each receiver with the status of its least successful integration.
         let route = |to: &Destination<'_>| to.route.map(std::ptr::from_ref);
         let destinations = self.destinations(change);
         let receivers =
@@ -197,7 +199,7 @@ impl State {
         }
     }
 
-    /// The silence over an alert that lasts longest.
+    /// Returns the id of the active silence that matches the alert and ends last.
     pub(crate) fn silence_over(&self, change: &Change, now_ms: i64) -> Option<u64> {
         let silences = self.silences.iter();
         let active = silences.filter(|(_, it)| it.is_active(now_ms) && it.matches(change));
@@ -205,7 +207,7 @@ impl State {
         longest.map(|(id, _)| *id)
     }
 
-    /// What keeps the alert from all its receivers.
+    /// Returns why the alert is withheld from all receivers: it is pending, silenced or inhibited.
     fn hold(&self, change: &Change, source: Option<&Inhibitor>, now_ms: i64) -> Option<Finding> {
         if !change.state.is_firing() {
             return Some((Status::Pending, Some("not firing yet".to_owned()), None));
@@ -220,7 +222,7 @@ impl State {
         }
         let source = source?;
         let mut reason = format!("inhibited by {}", source.alert);
-        // The labels that the two share are known to the reader.
+        // List only the inhibiting alert's labels that differ from this alert's.
         let labels = source.labels.iter();
         for (name, value) in labels.filter(|it| change.labels.get(it.0) != Some(it.1)) {
             reason.extend([" ", name, "=", value]);
@@ -228,7 +230,7 @@ impl State {
         Some((Status::Inhibited, Some(reason), None))
     }
 
-    /// What keeps all alerts from a receiver.
+    /// Returns why a receiver gets no alerts at all: it is undefined, or discards them.
     fn refusal(&self, to: Destination<'_>) -> Option<Finding> {
         let (status, reason) = match self.policies.get(to.receiver).map(|it| it.manner) {
             None => (Status::Missing, "not in the receivers file"),
@@ -238,7 +240,7 @@ impl State {
         Some((status, Some(reason.to_owned()), None))
     }
 
-    /// How far the notification of an alert that nothing holds back has come.
+    /// Returns the delivery status of an alert that is not suppressed: sent, failing or waiting.
     fn progress(&self, id: AlertId, to: Destination<'_>, change: &Change, now_ms: i64) -> Finding {
         let key = self.group_at(to, change);
         let group = key.as_ref().and_then(|key| self.groups.get(key));

@@ -1,4 +1,4 @@
-//! The records of the notifier's log. Key and value are JSON, and the last value of a key counts.
+//! The records of the notifier's log. Keys and values are JSON, and a key's latest value wins.
 //!
 //! ```text
 //! {"alert":"81ac9c0d3f5b7e12"}                              an alert that fires, is pending, or is
@@ -39,22 +39,23 @@ pub struct Place {
     pub partition: i32,
 }
 
-/// The alerts that share messages to one receiver.
+/// Identifies a group of alerts that are sent to one receiver in the same messages.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GroupKey {
     pub receiver: String,
-    /// What the alerts have in common, and the id of their route.
+    /// The group's values for the `group_by` labels, and the id of its route.
     pub labels: BTreeMap<String, String>,
 }
 
-/// The label that has the id of a group's route. To an earlier release, such a group is one without
-/// alerts, so routes need no new format.
+/// The label that stores the id of a group's route. An earlier release treats such a group as
+/// empty, so routes need no new record format.
 pub(crate) const ROUTE: &str = "__route__";
-/// The label of a group of events, with the name of their rule. They share no message with alerts.
+/// The label that marks a group of events, and holds their rule's name. It keeps events and alerts
+/// in separate messages.
 pub(crate) const EVENTS: &str = "__events__";
 
 impl GroupKey {
-    /// `route` is empty for the groups that follow the receiver's own settings.
+    /// Creates a group key. `route` is the route id, or empty if the receiver's own settings apply.
     pub(crate) fn new(receiver: &str, route: &str, mut labels: BTreeMap<String, String>) -> Self {
         match route {
             "" => labels.remove(ROUTE),
@@ -73,13 +74,13 @@ impl GroupKey {
     }
 }
 
-/// An alert as it was last heard of.
+/// The latest known state of an alert.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Alert {
     pub topic: String,
     #[serde(with = "base64")]
     pub topic_id: Uuid,
-    /// When it was seen that the alert began or ceased to fire, in milliseconds since the epoch.
+    /// When the notifier saw the alert start or stop firing, in milliseconds since the epoch.
     pub changed_at: i64,
     #[serde(with = "shared")]
     pub change: Arc<Change>,
@@ -91,14 +92,14 @@ impl Alert {
     }
 }
 
-/// `None` removes what the log has.
+/// An update of the notifier's state. A `None` value is a tombstone for its key.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Record {
     Alert(AlertId, Option<Alert>),
     Notified(GroupKey, Option<NotifiedAlerts>),
     Position(Place, Option<i64>),
     Silence(u64, Option<Silence>),
-    /// In milliseconds since the epoch.
+    /// The time of the last delivery to a receiver, in milliseconds since the epoch.
     Sent(String, Option<i64>),
     /// See [`super::state::Event::Backfilled`].
     Backfilled(Uuid, Option<i64>),
@@ -118,7 +119,7 @@ enum Key {
     Dismissed(AlertId),
 }
 
-/// A change as if it were not shared.
+/// Serialises an `Arc<Change>` as a plain `Change`.
 mod shared {
     use super::{Arc, Change};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -162,8 +163,8 @@ impl LogRecord for Record {
         }
     }
 
-    /// A record that cannot be read is skipped. People would rather hear of an alert twice than of
-    /// none.
+    /// Decodes a record. An unreadable one is logged and skipped, because a duplicate notification
+    /// is better than none.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, RecordError> {
         let read = || -> Result<Record, serde_json::Error> {
             Ok(match serde_json::from_slice(key)? {
@@ -184,11 +185,11 @@ impl LogRecord for Record {
     }
 }
 
-/// A record as the log has it.
+/// A record as stored in the log, including the extra fields of a posted alert.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stored {
     pub record: Record,
-    /// Only beside a posted alert.
+    /// Set only if `record` is a posted alert.
     pub posting: Option<Posting>,
 }
 

@@ -1,5 +1,5 @@
-//! What is true of rules and alerts now. An alert's last record may be an hour old, so its values
-//! are looked up again whenever it is shown or sent.
+//! Provides the current state of rules and alerts. An alert's last record may be an hour old, so
+//! its values are looked up again whenever it is shown or sent.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -13,24 +13,24 @@ use super::blind::{Fault, is_about_rule};
 use super::posted::is_posted;
 use super::topics::AlertTopic;
 
-/// The most alerts of a message or a list that get their newest values.
+/// The maximum number of alerts whose values are refreshed per message or listing.
 const ALERTS_MAX: usize = 1_000;
 
 /// Alerts with their ids.
 pub type Alerts = Vec<(AlertId, Arc<Change>)>;
 
-/// Returns those of the alerts for which it finds newer values within the time, with these values.
+/// Looks up newer values for alerts, within a timeout. Returns only the updated alerts.
 pub type Lookup = Box<dyn Fn(Alerts, Duration) -> BoxFuture<'static, Alerts> + Send + Sync>;
 
 #[derive(Default)]
 pub struct Refresher {
     lookup: OnceLock<Lookup>,
-    /// By alert topic, for those that the present leadership has checked.
+    /// The rule faults of each alert topic that has been checked under the current leadership.
     faults: ArcSwap<BTreeMap<String, Vec<Fault>>>,
 }
 
 impl Refresher {
-    /// Only the first call counts.
+    /// Sets the function that looks up current values. Later calls have no effect.
     pub fn connect(&self, lookup: Lookup) {
         self.lookup.get_or_init(|| lookup);
     }
@@ -39,7 +39,7 @@ impl Refresher {
         self.faults.store(Arc::new(faults));
     }
 
-    /// The rules of these topics that are not known to be evaluated up to now, blind ones first.
+    /// Returns a fault for each rule of `topics` whose evaluation may be behind, blind rules first.
     pub fn faults(&self, topics: &[AlertTopic]) -> Vec<Fault> {
         let (known, mut faults) = (self.faults.load(), Vec::new());
         for AlertTopic { name, rules, .. } in topics {
@@ -53,7 +53,7 @@ impl Refresher {
         faults
     }
 
-    /// Gives alerts that go on their newest values, as far as these are found within the time.
+    /// Updates active alerts with their latest values, as far as these are found within `time_max`.
     pub async fn refresh(&self, alerts: Vec<(AlertId, &mut Arc<Change>)>, time_max: Duration) {
         let mut of_rules = BTreeMap::new();
         for (id, change) in alerts {

@@ -1,5 +1,5 @@
-//! Silences: for some time, nobody is notified of the alerts that they match. The alerts are
-//! evaluated and listed all the same.
+//! Silences, which suppress notifications for matching alerts during a time range. The alerts are
+//! still evaluated and listed.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::alert::Change;
 use super::matcher::{Matcher, all_match};
 
-/// For how long a silence is remembered after its end. An alert that was silenced and still fires
-/// is notified again when the silence ends, also if another broker has taken over meanwhile.
+/// How long a silence is retained after it ends. A silenced alert that still fires is notified
+/// again when the silence ends, even if the notifier's leader has changed meanwhile.
 pub const KEPT_MS: i64 = 24 * 3_600_000;
 
-/// Times are in milliseconds since the epoch.
+/// Suppresses notifications for matching alerts. Times are in milliseconds since the epoch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Silence {
-    /// All of them must match.
+    /// An alert is silenced only if all of these match.
     pub matchers: Vec<Matcher>,
     pub starts_at: i64,
     pub ends_at: i64,
@@ -27,7 +27,7 @@ pub struct Silence {
 #[derive(Debug, Default)]
 pub struct Matched {
     pub count: usize,
-    /// Some of them, if there are many.
+    /// The first `LISTED_MAX` of the matching alerts.
     pub alerts: Vec<Arc<Change>>,
 }
 
@@ -45,15 +45,15 @@ impl Matched {
 /// Why a silence was not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unstored {
-    /// The silence that it should replace does not exist.
+    /// The silence to be replaced does not exist.
     Unknown,
     TooMany,
 }
 
-/// What the silences say about an alert at a moment.
+/// The combined effect of all silences on an alert at a given time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hush {
-    /// The alert may be notified. The last silence over it ended at that time, if there was any.
+    /// The alert is not silenced. Contains the end of the last matching silence, if any.
     Over(Option<i64>),
     /// The alert is silenced between these times.
     Lasts { since: i64, until: i64 },
@@ -64,18 +64,19 @@ impl Silence {
         self.starts_at <= now_ms && now_ms < self.ends_at
     }
 
-    /// NULL counts as a missing label, except for a matcher that mentions `null`.
+    /// Whether the silence matches the alert. A NULL label counts as missing, unless the matcher's
+    /// value contains `null`.
     pub fn matches(&self, change: &Change) -> bool {
         all_match(&self.matchers, change)
     }
 
-    /// Whether it would silence alerts that have none of its labels, and so perhaps all.
+    /// Whether the silence matches alerts that have none of its labels, and so possibly all alerts.
     pub fn is_boundless(&self) -> bool {
         self.matchers.iter().all(Matcher::matches_nothing)
     }
 }
 
-/// Puts together what several silences say.
+/// Returns the combined effect of `silences` on an alert at `now_ms`.
 pub fn hush<'s>(silences: impl Iterator<Item = &'s Silence>, change: &Change, now_ms: i64) -> Hush {
     let mut hush = Hush::Over(None);
     for silence in silences {

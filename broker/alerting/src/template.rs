@@ -1,7 +1,7 @@
 //! Renders the templates of receivers, and writes their output.
 //!
-//! The template itself is the operator's, and may have markup. What fills it comes from rules and
-//! records, so it is escaped for the place where it stands.
+//! The template text is the operator's, and may contain markup. Substituted values come from rules
+//! and records, so they are escaped according to their context.
 
 use percent_encoding::{AsciiSet, utf8_percent_encode};
 use streamgauge_logical_plan::expression::CompileError;
@@ -12,7 +12,7 @@ use super::alert::Change;
 use super::alert::bounds::truncated;
 
 const TEMPLATE_BYTES_MAX: usize = 4_096;
-/// What is encoded in a whole URL, so that it cannot end a link in any markup.
+/// The characters to percent-encode in a whole URL, so that it cannot end a link in any markup.
 pub const URL: &AsciiSet = &IN_URL
     .remove(b':')
     .remove(b'/')
@@ -31,21 +31,22 @@ const PLACEHOLDERS: &str = "$labels.NAME, $annotations.NAME, $values.COLUMN, $la
 #[derive(Debug, Clone, Default)]
 pub struct Templates {
     pub title: Option<Template>,
-    /// Rendered for each alert.
+    /// The template that is rendered once for each alert.
     pub text: Option<Template>,
 }
 
-/// How the texts of alerts are written.
+/// How a template's output is escaped and limited.
 #[derive(Clone, Copy)]
 pub struct Markup {
     pub escape: fn(&str, Place) -> String,
-    /// The output ends with an ellipsis once it is longer.
+    /// The size limit, beyond which the output ends with an ellipsis.
     pub bytes_max: usize,
-    /// The output is a URL. It is empty if an alert gives it another scheme than HTTP.
+    /// Whether the output is a URL. It is cleared if alert data gives it a scheme other than
+    /// HTTP(S).
     pub is_link: bool,
 }
 
-/// Where a placeholder stands.
+/// The markup context of a placeholder, which determines how its value is escaped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     Prose,
@@ -53,7 +54,7 @@ pub enum Place {
     Code,
     /// Between triple backticks.
     Block,
-    /// It is a URL or a part of one, and is percent-encoded already.
+    /// Inside a URL. The value is already percent-encoded.
     Url,
 }
 
@@ -72,7 +73,8 @@ pub fn parse(text: &str) -> Result<Template, String> {
     parsed.map_err(|error| error.reason)
 }
 
-/// Renders a native receiver's template, or logs why it fails. `clean` is the first to get a value.
+/// Renders a native receiver's template, or logs the error and returns `None`. `clean` is applied
+/// to each value before truncation and `escape`.
 ///
 /// The placeholders share `bytes_max` equally. Values are truncated before they are escaped,
 /// because a truncated escape would be markup.
@@ -86,14 +88,14 @@ pub fn render(
     let share = bytes_max / template.placeholders.len().max(1);
     let (mut output, mut bytes) = (Writer::default(), 0);
     let rendered = template.render(&Library::new(), data, &mut |text, origin| {
-        // A link would break if truncated, and takes the room of its placeholder.
+        // Never truncate a link. Count only the length of its placeholder against the limit.
         let (value, taken) = match origin {
             Origin::Operator => (text.to_owned(), text.len()),
             Origin::Link => (clean(text), "{{$link}}".len()),
             _ => (truncated(&clean(text), share), text.len().min(share)),
         };
         let was_in_url = output.is_in_url;
-        // Text that follows directly continues that URL.
+        // Text directly after a link is treated as part of its URL.
         output.is_in_url |= matches!(origin, Origin::Link | Origin::Runbook);
         output.write(&value, origin, |value, place| match (origin, place) {
             (Origin::Link | Origin::Runbook, _) => escape(value, place),
@@ -109,19 +111,19 @@ pub fn render(
     rendered.map_err(log).ok().map(|()| output.text)
 }
 
-/// The output of a template, which knows the [`Place`] of the next value.
+/// Collects a template's output, and tracks the [`Place`] of the next value.
 #[derive(Default)]
 pub struct Writer {
     pub text: String,
     is_in_url: bool,
     is_in_code: bool,
     is_fenced: bool,
-    /// Where the first value begins.
+    /// The offset in `text` of the first substituted value.
     own_until: Option<usize>,
 }
 
 impl Writer {
-    /// Appends the template's own text.
+    /// Appends literal template text, and updates the markup context.
     fn own(&mut self, text: &str) {
         for letter in text.chars() {
             self.text.push(letter);
@@ -138,7 +140,7 @@ impl Writer {
         if origin == Origin::Operator {
             return self.own(value);
         }
-        // The targets of links in Slack and in Markdown.
+        // Detect a URL used as a link target: after `<` in Slack, or after `](` in Markdown.
         self.is_in_url |= is_http(value) && (self.text.ends_with('<') || self.text.ends_with("]("));
         let place = match (self.is_in_url, self.is_in_code, self.is_fenced) {
             (true, ..) => Place::Url,
@@ -150,14 +152,14 @@ impl Writer {
         self.text.push_str(&escape(value, place));
     }
 
-    /// True for an HTTP URL, and if the template's own text has chosen the scheme.
+    /// Whether the output is an HTTP(S) URL, or its scheme comes from the template's literal text.
     pub fn is_safe_link(&self) -> bool {
         let has_scheme = |end| self.text.get(..end).is_some_and(|it| it.contains(':'));
         is_http(self.text.trim_start()) || self.own_until.is_none_or(has_scheme)
     }
 }
 
-/// Escapes a value and keeps its line breaks, except where they would end its place.
+/// Escapes a value line by line, keeping its line breaks except in a code span or a URL.
 pub fn by_line(value: &str, place: Place, escape: impl Fn(&str, Place) -> String) -> String {
     if matches!(place, Place::Code | Place::Url) {
         return escape(value, place);
@@ -181,7 +183,7 @@ pub fn runbook(change: &Change) -> Option<String> {
     written.find(|url| is_http(url)).map(as_url)
 }
 
-/// For formats without markup: a value stays on its line.
+/// Escapes a value for plain text: replaces control characters, so that it stays on one line.
 pub fn as_text(value: &str, _: Place) -> String {
     value.replace(char::is_control, " ")
 }

@@ -11,17 +11,17 @@ use streamgauge_logical_plan::declaration::Declaration;
 use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 use uuid::Uuid;
 
-/// A topic whose records are changes of alerts.
+/// A topic whose records are alert state changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlertTopic {
     pub name: String,
     pub topic_id: Uuid,
     pub partitions: i32,
-    /// The alerts that its declaration names.
+    /// The alert names of the rules in its declaration.
     pub rules: Vec<String>,
 }
 
-/// The topics that declare alert rules, that of links, and those of `others` that exist.
+/// Returns the existing alert topics: those with rules, `LINK_ALERTS_TOPIC`, and `others`.
 pub fn alert_topics(node: &Arc<Node>, others: &[String]) -> Vec<AlertTopic> {
     node.controller.read(|image| {
         let mut all = Vec::from_iter(with_rules(image).map(|(topic, _)| topic));
@@ -36,7 +36,7 @@ pub fn alert_topics(node: &Arc<Node>, others: &[String]) -> Vec<AlertTopic> {
     })
 }
 
-/// The versions of a topic's job, and of the jobs that lead to it.
+/// Returns the versions of a topic's job and of its upstream jobs.
 pub(crate) fn versions(image: &Image, topic: &str) -> Vec<Arc<Versions>> {
     let find = |name: &str| declaration_of(image, name);
     let rules = image.topic(topic).and_then(|it| it.configs.job());
@@ -47,14 +47,14 @@ pub(crate) fn versions(image: &Image, topic: &str) -> Vec<Arc<Versions>> {
     )
 }
 
-/// The time before which the incidents of an alert topic are history, during its last backfill.
+/// Returns the cutoff of an alert topic's last backfill, before which incidents are historical.
 pub(crate) fn history_to_ms(image: &Image, topic: &str) -> Option<i64> {
     let versions = versions(image, topic);
     let all = versions.iter().flat_map(|it| it.all());
     all.filter_map(|version| version.history_to_ms()).max()
 }
 
-/// The event time up to which a reset shows the rules of an alert topic its rows a second time.
+/// Returns the event time up to which an alert topic's rules see rows again because of a reset.
 pub(crate) fn repeated_to_ms(image: &Image, topic: &str) -> Option<i64> {
     let versions = versions(image, topic);
     let resets = versions.iter().filter(|it| it.has_recomputed);
@@ -63,7 +63,8 @@ pub(crate) fn repeated_to_ms(image: &Image, topic: &str) -> Option<i64> {
         .max()
 }
 
-/// The event time from which results had not been written at [`history_to_ms`], if that is earlier.
+/// Returns the event time from which results had not been written yet at [`history_to_ms`], or
+/// `None` unless it is earlier than that cutoff.
 pub(crate) fn unwritten_from_ms(image: &Image, topic: &str) -> Option<i64> {
     let versions = versions(image, topic);
     let all = versions.iter().flat_map(|it| it.all());
@@ -71,7 +72,7 @@ pub(crate) fn unwritten_from_ms(image: &Image, topic: &str) -> Option<i64> {
     (Some(past_to_ms) < history_to_ms(image, topic)).then_some(past_to_ms.saturating_add(1))
 }
 
-/// The ends of the sources at [`history_to_ms`].
+/// Returns the end offsets that the source partitions had at [`history_to_ms`].
 pub(crate) fn history_ends(image: &Image, topic: &str) -> Option<Offsets> {
     let versions = versions(image, topic);
     let all = versions.iter().flat_map(|it| it.all());

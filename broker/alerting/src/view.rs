@@ -1,4 +1,4 @@
-//! The view of the web UI that explains an alert. Notifications and the UI's own lists link to it.
+//! Builds the link to an alert's chart in the web UI, for notifications and the UI's own lists.
 //!
 //! ```text
 //! #/jobs/health?alert=Failing&rule=1f0c2ab7&column=errors&group.service=cart&from=…&to=…&at=…
@@ -16,9 +16,9 @@ use super::blind::is_about_rule;
 use super::built_in::{failing_receiver, is_brokers_own};
 
 pub(crate) const ALERTS: &str = "#/alerts";
-/// The most bytes for the alert's name, its columns and its group. Chat messages have little room.
+/// The byte limit for a link's alert name, columns and group, so that it fits in chat messages.
 const SUBJECT_BYTES_MAX: usize = 1_500;
-/// A value that does not fit is searched for by so many of its first characters.
+/// A group value that is too long for the link is matched by this many leading characters.
 const MATCH_CHARACTERS: usize = 24;
 
 /// The time range's margin before and after the alert, in windows, within the limits below.
@@ -28,12 +28,12 @@ const MARGIN_MS_MAX: i64 = 30 * 86_400_000;
 /// The interval at which the record of an active alert is rewritten.
 const RECORD_AGE_MS_MAX: i64 = 3_600_000;
 
-/// The words of conditions that are no columns.
+/// The words in a rule's condition that are not column names.
 const KEYWORDS: &str = "and or not is null true false case when then else end in between like as \
                         distinct from interval below above unlike usual window_start window_end \
                         window_time";
 
-/// The fragment of the URL, from its `#` on. It has no character that could end a link in markup.
+/// Returns the URL fragment, including `#`, of an alert's page. It is safe in markup links.
 pub fn fragment(change: &Change, now_ms: i64) -> String {
     let section = |section: &str, name: &str| format!("#/{section}/{}", encoded(name));
     if is_brokers_own(change) {
@@ -44,7 +44,7 @@ pub fn fragment(change: &Change, now_ms: i64) -> String {
             _ => "#/brokers".to_owned(),
         };
     }
-    // Applications need not name a source, or one that is a topic.
+    // Alerts from other applications may have no source, or one that is not a topic name.
     if !is_topic_name(&change.source) {
         return ALERTS.to_owned();
     }
@@ -55,12 +55,12 @@ pub fn fragment(change: &Change, now_ms: i64) -> String {
     }
 }
 
-/// Tells rules of one name apart by their conditions.
+/// Returns a short hash of a rule's condition, which distinguishes rules with the same name.
 pub fn rule_id(expr: &str) -> String {
     digest(expr).chars().take(8).collect()
 }
 
-/// The words of a condition that may be columns, each once and in their order.
+/// Returns the distinct words of a condition that may be column names, in order of appearance.
 pub fn names(expr: &str) -> Vec<&str> {
     let mut names = Vec::new();
     for word in words(expr).filter(|word| !is_keyword(word)) {
@@ -89,7 +89,7 @@ fn chart_parameters(change: &Change, now_ms: i64) -> Vec<String> {
     }
     let mut too_long = None;
     for (name, key) in &change.group {
-        // A label has all digits of a number, as the chart has.
+        // Prefer the label's value, which has all digits of a number, as the chart does.
         let label = change.labels.get(name).filter(|_| !key.is_empty());
         let value = label.filter(|it| !it.is_empty()).unwrap_or(key);
         let value = if change.is_null(name) { NULL } else { value };
@@ -109,9 +109,9 @@ fn chart_parameters(change: &Change, now_ms: i64) -> Vec<String> {
     parameters
 }
 
-/// The result columns in the first part of the condition that has any.
+/// Returns the result columns in the condition's first `and` or `or` operand that has any.
 fn compared(change: &Change) -> Vec<&str> {
-    // An alert without data has no values.
+    // A no-data alert has no `values` to identify the columns, so infer them by exclusion.
     let is_column = |word: &str| match change.values.is_empty() {
         true => !is_keyword(word) && !change.group.contains_key(word),
         false => change.values.contains_key(word) && !is_keyword(word),
@@ -129,7 +129,8 @@ fn compared(change: &Change) -> Vec<&str> {
     columns
 }
 
-/// From before the condition began to hold, to after the alert's end or the present.
+/// Returns the chart's time range: from before the condition began to hold, until after the alert's
+/// end or the current time.
 fn range(change: &Change, now_ms: i64) -> Option<(i64, i64)> {
     let (start_ms, end_ms) = (change.window_start, change.window_end);
     let (start_ms, end_ms) = (start_ms.milliseconds(), end_ms.milliseconds());
@@ -138,13 +139,13 @@ fn range(change: &Change, now_ms: i64) -> Option<(i64, i64)> {
     let margin_ms = (window_ms * MARGIN_WINDOWS).clamp(MARGIN_MS_MIN, MARGIN_MS_MAX);
     let mut last_ms = end_ms.max(since_ms);
     if !change.state.is_over() {
-        // In whole margins, so that the link changes rarely.
+        // Extend the range in whole multiples of the margin, so that the link changes rarely.
         last_ms += (now_ms - last_ms).clamp(0, RECORD_AGE_MS_MAX) / margin_ms * margin_ms;
     }
     Some(((since_ms - margin_ms).max(1), last_ms + margin_ms))
 }
 
-/// The names and keywords outside string literals, without those of functions.
+/// Returns an expression's identifiers and keywords, skipping string literals and function names.
 fn words(expr: &str) -> impl Iterator<Item = &str> {
     let is_sign = |letter: char| !letter.is_alphanumeric() && letter != '_';
     expr.split('\'').step_by(2).flat_map(move |code| {

@@ -83,7 +83,7 @@ impl Client {
         results.try_for_each(|result| done("ACLs", result.error_code, result.error_message))
     }
 
-    /// Returns those of the ACLs that were there.
+    /// Deletes the ACLs, and returns those that existed.
     pub async fn delete_acls(&mut self, acls: &[Acl]) -> Result<Vec<Acl>, ClientError> {
         let filters = acls.iter().map(|acl| {
             DeleteAclsFilter::default()
@@ -107,7 +107,7 @@ impl Client {
         Ok(deleted)
     }
 
-    /// The users of SCRAM, with the hashes that they have a password for.
+    /// Lists the SCRAM users, each with the hash algorithms for which it has a password.
     pub async fn list_users(&mut self) -> Result<BTreeMap<String, Vec<Hash>>, ClientError> {
         let request = DescribeUserScramCredentialsRequest::default().with_users(None);
         let response = self.call_any(&request, ANY_VERSION).await?;

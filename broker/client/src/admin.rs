@@ -23,9 +23,9 @@ use super::retry::retrying;
 use super::{CommittedOffset, TopicPartition};
 
 const RESOURCE_TOPIC: i8 = 2;
-/// Later versions name topics by id.
+/// The last version of DeleteTopics that identifies topics by name rather than by id.
 const DELETE_TOPICS_VERSION_MAX: i16 = 5;
-/// Later versions ask for several groups at once.
+/// The last version of OffsetFetch that takes a single group.
 const OFFSET_FETCH_VERSION_MAX: i16 = 7;
 const CONFIG_SET: i8 = 0;
 const CONFIG_DELETE: i8 = 1;
@@ -43,7 +43,7 @@ pub struct NewTopic {
     pub configs: Vec<(String, String)>,
 }
 
-/// The outcome for each topic that was asked for.
+/// The result for each requested topic, keyed by name.
 pub type ByTopic<T> = BTreeMap<String, Result<T, ClientError>>;
 
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ pub struct GroupMember {
 }
 
 impl Client {
-    /// Creates a topic. With `validate_only` the broker only checks whether it could.
+    /// Creates a topic. With `validate_only`, the broker only validates the request.
     pub async fn create_topic(
         &mut self,
         topic: &NewTopic,
@@ -193,7 +193,7 @@ impl Client {
         Ok(())
     }
 
-    /// Every setting of a topic, in the broker's order.
+    /// Returns all configs of a topic, in the broker's order.
     pub async fn describe_topic_configs(
         &mut self,
         topic: &str,
@@ -201,7 +201,8 @@ impl Client {
         self.describe_named_configs(topic, None).await
     }
 
-    /// At least the settings with these names, or all. A few cost the broker far less than all.
+    /// Returns at least the topic configs in `names`, or all for `None`. Requesting only a few is
+    /// far cheaper for the broker.
     pub async fn describe_named_configs(
         &mut self,
         topic: &str,
@@ -247,7 +248,7 @@ impl Client {
         Ok(())
     }
 
-    /// The groups of every broker, by name.
+    /// Lists the groups of all brokers, sorted by name.
     pub async fn list_groups(&mut self) -> Result<Vec<ListedGroup>, ClientError> {
         self.refresh(Some(&[])).await?;
         let mut groups = Vec::new();
@@ -304,7 +305,8 @@ impl Client {
         })
     }
 
-    /// `None` unless the group is of the consumer protocol (KIP-848).
+    /// Describes a group that uses the consumer protocol (KIP-848). Returns `None` for other
+    /// groups.
     async fn ask_consumer_group(
         &mut self,
         coordinator: i32,
@@ -370,7 +372,7 @@ impl Client {
         ))
     }
 
-    /// False for brokers before Kafka 2.5, to which `require_stable` is not sent.
+    /// Whether the broker supports `require_stable` in OffsetFetch, which Kafka 2.5 introduced.
     pub(super) async fn has_stable_offsets(&mut self, broker: i32) -> Result<bool, ClientError> {
         self.serves::<OffsetFetchRequest>(broker, 7).await
     }

@@ -13,14 +13,14 @@ use super::admin::ConfigEntry;
 use super::cluster::{ANY_VERSION, Client, name_of};
 use super::error::{ClientError, check};
 
-/// The configs of a topic take about 2 KiB in a response.
+/// The maximum number of topics per request. Each topic's configs take about 2 KiB in a response.
 const DESCRIBED_TOPICS_MAX: usize = 250;
 const LEFT_OUT: &str = "it is missing from the broker's response";
 
 impl Client {
-    /// Describes these topics now. [`Client::describe_topic`] and
-    /// [`Client::describe_topic_configs`] answer from that until the next call. A topic that cannot
-    /// be described is left out, so that they report its error.
+    /// Fetches and caches the metadata and configs of these topics. [`Client::describe_topic`] and
+    /// [`Client::describe_topic_configs`] use the cache until the next call. A topic that cannot be
+    /// described is not cached, so that those methods report its error.
     pub async fn prefetch(&mut self, topics: &[&str]) {
         self.prefetched.clear();
         for chunk in topics.chunks(DESCRIBED_TOPICS_MAX) {
@@ -55,7 +55,7 @@ impl Client {
         let mut all = ByTopic::new();
         for chunk in topics.chunks(DESCRIBED_TOPICS_MAX) {
             match self.request_configs(chunk, None).await {
-                // Some services speak only a part of Kafka's protocol.
+                // Some Kafka-compatible services do not implement DescribeConfigs.
                 Err(error @ ClientError::Unsupported { .. }) => {
                     return Ok(complete(topics, all, &error.to_string()));
                 }
@@ -124,7 +124,7 @@ impl Client {
     }
 }
 
-/// Adds an error for each topic without an outcome.
+/// Adds an error with `reason` for each of `topics` that has no result in `all`.
 fn complete<T>(topics: &[&str], mut all: ByTopic<T>, reason: &str) -> ByTopic<T> {
     for topic in topics {
         all.entry((*topic).to_owned()).or_insert_with(|| {

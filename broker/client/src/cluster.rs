@@ -1,5 +1,4 @@
-//! The brokers of a cluster as one: which broker leads which partition, a connection to each, and
-//! retries.
+//! The cluster-level client: caches partition leaders, keeps a connection per broker, and retries.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::ErrorKind;
@@ -23,12 +22,12 @@ use super::retry::{Retry, retrying};
 use super::security::ClientSecurity;
 use super::transport::Transport;
 
-/// Up to this version topics are asked for by name; later ones can also ask by id.
+/// The highest Metadata version used. It requests topics by name, and later ones also by id.
 const METADATA_VERSION_MAX: i16 = 12;
 pub(super) const ANY_VERSION: i16 = i16::MAX;
-/// Later versions name topics by id.
+/// The last version of OffsetCommit that identifies topics by name rather than by id.
 pub(super) const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
-/// After waiting this long for a connection, the client also looks for another broker.
+/// How long to wait for a connection before also trying another broker.
 const CONNECTION_PATIENCE: Duration = Duration::from_secs(1);
 
 /// How a client reaches its cluster.
@@ -42,8 +41,8 @@ pub struct ClientOptions {
     pub request_timeout: Duration,
     /// The time limit for an operation with all its retries; Kafka's `default.api.timeout.ms`.
     pub operation_timeout: Duration,
-    /// Whether asking about a topic may create it, if the broker's `auto.create.topics.enable`
-    /// allows that. Kafka's producers do this by default.
+    /// Whether a metadata request may create a missing topic, if the broker's
+    /// `auto.create.topics.enable` allows that. Kafka's producers do this by default.
     pub allow_auto_create_topics: bool,
 }
 
@@ -65,7 +64,7 @@ impl ClientOptions {
 pub struct TopicMetadata {
     pub name: String,
     pub is_internal: bool,
-    /// By partition.
+    /// The partitions, keyed by index.
     pub partitions: BTreeMap<i32, PartitionMetadata>,
 }
 
@@ -97,18 +96,19 @@ pub struct Client {
     brokers: HashMap<i32, String>,
     controller: i32,
     topics: HashMap<String, TopicMetadata>,
-    /// See [`Client::prefetch`]. A topic that does not exist has `None`.
+    /// The cache of [`Client::prefetch`], keyed by topic. `None` means that the topic does not
+    /// exist.
     pub(super) prefetched: HashMap<String, Option<(TopicMetadata, Vec<ConfigEntry>)>>,
 }
 
 impl Client {
-    /// Connects to the first bootstrap server that answers. Retries until the time for an operation
-    /// is over.
+    /// Connects to the first bootstrap server that responds, retrying until the operation timeout.
     pub async fn connect(options: ClientOptions) -> Result<Client, ClientError> {
         Client::start(options, None).await
     }
 
-    /// Like [`Client::connect`], without the addresses and the security of `options`.
+    /// Like [`Client::connect`], but uses `transport`, and ignores the addresses and security
+    /// settings in `options`.
     pub async fn connect_through(
         transport: Arc<dyn Transport>,
         options: ClientOptions,
@@ -130,7 +130,8 @@ impl Client {
         }
     }
 
-    /// Like [`Client::connect`]. It fetches the cluster's metadata only once a request needs that.
+    /// Like [`Client::connect`], but defers fetching the cluster's metadata until a request needs
+    /// it.
     pub async fn open(options: ClientOptions) -> Result<Client, ClientError> {
         let mut client = Client::unconnected(options);
         client.bootstrap = Some(retrying!(client.retry(), client.open_any().await));
@@ -161,7 +162,7 @@ impl Client {
         }
     }
 
-    /// The longest pause that a quota still imposes on one of the connections.
+    /// Returns the longest remaining quota throttle time of any connection.
     pub fn throttle_time(&self) -> Duration {
         let connections = self.connections.values().chain(&self.bootstrap);
         let times = connections.map(Connection::throttle_time);
@@ -172,14 +173,14 @@ impl Client {
         Retry::within(self.options.operation_timeout)
     }
 
-    /// Every topic of the cluster, by name.
+    /// Returns the metadata of all topics, sorted by name.
     pub async fn list_topics(&mut self) -> Result<Vec<TopicMetadata>, ClientError> {
         let mut topics = retrying!(self.retry(), self.refresh(None).await);
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
     }
 
-    /// Asks the cluster about a topic. Returns an error if the topic is unknown.
+    /// Returns a topic's metadata, or an error if the topic does not exist.
     pub async fn describe_topic(&mut self, topic: &str) -> Result<TopicMetadata, ClientError> {
         if let Some(known) = self.prefetched.get(topic) {
             return Ok(known.as_ref().ok_or_else(|| unknown(topic))?.0.clone());
@@ -198,8 +199,8 @@ impl Client {
         }
     }
 
-    /// The partitions of a topic, from memory or from the cluster. Retries, because the cluster may
-    /// take a moment to know a new topic.
+    /// Returns a topic's partition indexes, from the cache or the cluster. Retries, because a new
+    /// topic may take a moment to appear in the metadata.
     pub async fn partitions_of(&mut self, topic: &str) -> Result<Vec<i32>, ClientError> {
         let mut retry = self.retry();
         loop {
@@ -236,12 +237,12 @@ impl Client {
         self.brokers.contains_key(&leader).then_some(leader)
     }
 
-    /// Forgets what is known of a topic, so that the next use asks again.
+    /// Drops a topic's cached metadata, so that the next use fetches it again.
     pub(super) fn forget(&mut self, topic: &str) {
         self.topics.remove(topic);
     }
 
-    /// Sends a request to any broker and returns its answer.
+    /// Sends a request to any broker and returns its response.
     pub(super) async fn call_any<R: Request>(
         &mut self,
         request: &R,
@@ -259,7 +260,8 @@ impl Client {
         Ok(response)
     }
 
-    /// Sends a request to the controller and returns its answer. Changes to the cluster need this.
+    /// Sends a request to the controller, as changes to the cluster require, and returns the
+    /// response.
     pub async fn call_controller<R: Request>(
         &mut self,
         request: &R,
@@ -270,7 +272,7 @@ impl Client {
         }
         let asked = self.controller;
         match self.call_broker(asked, request, version_max).await {
-            // The request was not sent.
+            // The request was never sent and the controller has changed, so try the new one.
             Err(ClientError::Unreachable { .. }) if self.controller != asked => {}
             outcome => return outcome,
         }
@@ -278,7 +280,7 @@ impl Client {
             .await
     }
 
-    /// Sends a request to that broker and returns its answer, without retries.
+    /// Sends a request to `broker` and returns its response, without retries.
     pub async fn call_broker<R: Request>(
         &mut self,
         broker: i32,
@@ -290,7 +292,7 @@ impl Client {
         let response = connection
             .call_or_reopen(request, version_max, time_max)
             .await;
-        // An unsupported request is not sent.
+        // An unsupported request is never sent, so the connection remains usable.
         if matches!(response, Ok(_) | Err(ClientError::Unsupported { .. })) {
             self.connections.insert(broker, connection);
         }
@@ -308,8 +310,8 @@ impl Client {
         Ok(served == version)
     }
 
-    /// Sends each request to its broker, and waits for all answers together. All brokers must be
-    /// different.
+    /// Sends each request to its broker concurrently, and waits for all responses. The brokers must
+    /// be distinct.
     pub(super) async fn call_each<R: Request>(
         &mut self,
         requests: Vec<(i32, R)>,
@@ -338,7 +340,7 @@ impl Client {
         answers
     }
 
-    /// Sends a request that gets no answer.
+    /// Sends a request that has no response: a produce request with `acks=0`.
     pub(super) async fn send_broker<R: Request>(
         &mut self,
         broker: i32,
@@ -351,8 +353,8 @@ impl Client {
         Ok(())
     }
 
-    /// Takes a broker's connection out of the map, or opens one. So a call that fails or is dropped
-    /// half-way leaves no broken connection behind.
+    /// Removes a broker's connection from the pool, or opens one. The caller puts it back, so a
+    /// call that fails or is cancelled leaves no broken connection in the pool.
     async fn take(&mut self, broker: i32) -> Result<Connection, ClientError> {
         if let Some(connection) = self.connections.remove(&broker) {
             return Ok(connection);
@@ -371,7 +373,7 @@ impl Client {
             return Ok(Connection::through(transport, Some(broker), &self.options));
         }
         let options = self.options.clone();
-        // The boxes keep two handshakes out of the future of every request.
+        // Box both futures, so that two handshakes do not enlarge the future of every request.
         tokio::select! {
             opened = Box::pin(Connection::open(&address, &options)) => opened,
             () = Box::pin(self.until_gone(broker, &address)) => Err(ClientError::Unreachable {
@@ -385,18 +387,18 @@ impl Client {
     async fn until_gone(&mut self, broker: i32, address: &str) {
         while self.brokers.get(&broker).is_some_and(|it| it == address) {
             sleep(CONNECTION_PATIENCE).await;
-            // An older connection may lead to the very broker that is silent.
+            // Use a new connection, because the existing one may be to the unresponsive broker.
             self.bootstrap = None;
             drop(self.metadata(Some(&[])).await);
         }
     }
 
-    /// Connects to the first address that answers. An attempt goes on when the next one begins.
+    /// Connects to the first address that responds. A slow attempt continues while the next begins.
     async fn open_any(&self) -> Result<Connection, ClientError> {
         if let Some(transport) = self.transport.clone() {
             return Ok(Connection::through(transport, None, &self.options));
         }
-        // Without a token, no broker is to blame.
+        // Obtain the login secret first, so that a token failure is not reported as a broker's.
         if let Some(login) = &self.options.security.login {
             login.secret().await?;
         }
@@ -418,7 +420,7 @@ impl Client {
             };
             match opened {
                 Ok(connection) => return Ok(connection),
-                // Other brokers would refuse the login, too.
+                // Fail at once, because the other brokers would reject the login too.
                 Err(error @ (ClientError::Refused { .. } | ClientError::Invalid { .. })) => {
                     return Err(error);
                 }
@@ -437,7 +439,7 @@ impl Client {
         })
     }
 
-    /// Asks for the brokers and for these topics (`None` means all), without retries.
+    /// Fetches the metadata of the brokers and of `topics` (`None` means all), without retries.
     pub async fn metadata(
         &mut self,
         topics: Option<&[&str]>,
@@ -470,7 +472,8 @@ impl Client {
         Ok(response)
     }
 
-    /// Updates the leaders of these topics. Fails if the answer has an error for any of them.
+    /// Refreshes the cached metadata of `topics`. Fails if the response has an error for any of
+    /// them.
     pub(super) async fn refresh(
         &mut self,
         topics: Option<&[&str]>,
@@ -520,7 +523,7 @@ impl Client {
         ids
     }
 
-    /// Remembers a broker's address from an answer about a coordinator.
+    /// Caches a broker's address from a FindCoordinator response.
     pub(super) fn learn_broker(&mut self, id: i32, address: String) {
         if self.brokers.insert(id, address.clone()) != Some(address) {
             self.connections.remove(&id);

@@ -1,7 +1,7 @@
 //! A connection to a broker: sends and receives frames, one request at a time.
 //!
-//! Before a request, it waits out the pause of a quota. For a `Client`, it also opens a new socket
-//! if the broker has closed the old one or its session is about to end.
+//! Before a request, it waits until any quota throttle has ended. For a `Client`, it also
+//! reconnects if the broker has closed the socket or the SASL session is about to expire.
 
 use std::collections::HashMap;
 use std::io;
@@ -28,31 +28,33 @@ use super::error::{ClientError, check};
 use super::throttle;
 use super::transport::Transport;
 
-/// Answers larger than this end the connection. Fetches ask for far less.
+/// A larger response than this fails the connection. Fetches request far less.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 const CLOSED: &str = "the broker has closed the connection; help: if it needs TLS or a \
  login, use --command-config; \
      `streamgauge user --help` shows such a file";
 const READ_BYTES: usize = 64 * 1024;
-/// How much of the announced size of a response is reserved before it arrives.
+/// The maximum buffer allocated for a response before its data arrives.
 const RESERVE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// How long a large response waits for working memory in a broker. Requests have longer timeouts.
+/// How long a large response waits for working memory when the client runs inside a broker. This is
+/// shorter than the request timeouts.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(5);
-/// A version that every Kafka broker since 0.10 answers.
+/// The ApiVersions version to send, which every Kafka broker since 0.10 supports.
 const API_VERSIONS_VERSION: i16 = 0;
-/// Brokers with this version of Produce leave a quota's pause to the client (KIP-219). Older ones
-/// delay the response instead.
+/// Brokers that support this Produce version expect the client to throttle itself (KIP-219). Older
+/// ones delay the response instead.
 const PRODUCE_VERSION_WITH_PAUSES: i16 = 6;
-/// Load balancers drop idle connections without telling either side, Azure's after four minutes.
+/// A connection that has been idle for longer is not reused. Load balancers silently drop idle
+/// connections, Azure's after four minutes.
 const IDLE_TIME_MAX: Duration = Duration::from_mins(3);
-/// After this time, the runtime may not have looked at the socket since it was closed.
+/// After this idle time, yield to the runtime first, so that it can notice a closed socket.
 const IDLE_TIME_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub struct Connection {
     address: String,
     link: Link,
-    /// Shortly before the broker ends the session.
+    /// The time at which to reconnect, shortly before the SASL session expires.
     usable_until: Option<Instant>,
     client_id: String,
     next_correlation_id: i32,
@@ -61,27 +63,28 @@ pub struct Connection {
     reuse: Reuse,
 }
 
-/// What decides whether, and when, a socket takes another request.
+/// The state that determines whether and when a socket can be used for another request.
 #[derive(Debug, Default)]
 struct Reuse {
-    /// To open the socket again. `None` for a transport.
+    /// The options for reconnecting. `None` for a connection through a `Transport`.
     options: Option<Box<ClientOptions>>,
     /// The time of the last request or response after ApiVersions.
     used_at: Option<Instant>,
-    /// The end of the pause that the last response has imposed.
+    /// The end of the quota throttle that the last response imposed.
     paused_until: Option<Instant>,
 }
 
 #[derive(Debug)]
 enum Link {
-    /// With the bytes that have been read ahead.
+    /// A socket, and the bytes that have been read ahead from it.
     Socket(Stream, BytesMut),
-    /// With the broker, unless any will do.
+    /// A `Transport` and the id of the target broker, or `None` for any broker.
     Direct(Arc<dyn Transport>, Option<i32>),
 }
 
 impl Connection {
-    /// The brokers behind a transport are assumed to serve what this client speaks.
+    /// Creates a connection through `transport`, whose brokers are assumed to support all API
+    /// versions that this client does.
     pub fn through(
         transport: Arc<dyn Transport>,
         broker: Option<i32>,
@@ -98,7 +101,7 @@ impl Connection {
         }
     }
 
-    /// Connects, learns which versions the broker serves, and logs in.
+    /// Connects, negotiates API versions, and authenticates.
     pub async fn open(address: &str, options: &ClientOptions) -> Result<Connection, ClientError> {
         let time_max = options.request_timeout;
         let secret = match &options.security.login {
@@ -149,14 +152,14 @@ impl Connection {
         self.usable_until.is_none_or(|end| Instant::now() < end)
     }
 
-    /// The rest of the pause that a quota has imposed. The next request waits for it.
+    /// Returns the remaining quota throttle time, which delays the next request.
     pub fn throttle_time(&self) -> Duration {
         let until = self.reuse.paused_until;
         until.map_or(Duration::ZERO, |until| until - Instant::now())
     }
 
-    /// Waits out a quota's pause. Returns false if the broker has closed the connection, or a load
-    /// balancer may have dropped it.
+    /// Waits until any quota throttle has ended. Returns false if the broker has closed the
+    /// connection, or a load balancer may have dropped it.
     pub async fn wait_until_ready(&mut self) -> bool {
         let idle_time = self.reuse.used_at.map_or(Duration::ZERO, |at| at.elapsed());
         let pause = self.throttle_time();
@@ -166,7 +169,7 @@ impl Connection {
         if idle_time > IDLE_TIME_MIN {
             tokio::task::yield_now().await;
         }
-        // Between requests, a read ends only with the connection.
+        // Probe with a read, which between requests completes only if the connection has closed.
         let reading = stream.read_buf(input);
         let read = match pause.is_zero() {
             true => reading.now_or_never(),
@@ -175,7 +178,7 @@ impl Connection {
         !matches!(read, Some(Ok(0) | Err(_))) && idle_time + pause <= IDLE_TIME_MAX
     }
 
-    /// Waits out a quota's pause, and replaces a socket that cannot take another request.
+    /// Waits until any quota throttle has ended, and reconnects if the socket is no longer usable.
     async fn prepare(&mut self) -> Result<(), ClientError> {
         if !self.wait_until_ready().await || !self.is_in_session() {
             self.reopen().await?;
@@ -185,7 +188,7 @@ impl Connection {
 
     async fn reopen(&mut self) -> Result<(), ClientError> {
         if let Some(options) = &self.reuse.options {
-            // The box keeps the handshake out of the future of every request.
+            // Box the handshake, so that it does not enlarge the future of every request.
             *self = Box::pin(Connection::open(&self.address, options)).await?;
         }
         Ok(())
@@ -213,9 +216,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends `request` in the highest version that both sides speak, at most `version_max`, and
-    /// waits for its answer. `time_max` begins after a quota's pause. After an error, or if the
-    /// future is dropped, the connection must not be used again.
+    /// Sends `request` in the highest version that both sides support, at most `version_max`, and
+    /// waits for its response. The timeout `time_max` starts after any quota throttle. After an
+    /// error, or if the future is dropped, the connection must not be used again.
     pub async fn call<R: Request>(
         &mut self,
         request: &R,
@@ -232,8 +235,8 @@ impl Connection {
         outcome
     }
 
-    /// Like [`Connection::call`], for a caller that need not know of a new socket. A mirror must,
-    /// since the broker may have restarted with a shorter log.
+    /// Like [`Connection::call`], but reconnects transparently. A mirror must not use this, since
+    /// it has to notice a broker that may have restarted with a shorter log.
     pub(super) async fn call_or_reopen<R: Request>(
         &mut self,
         request: &R,
@@ -242,7 +245,7 @@ impl Connection {
     ) -> Result<R::Response, ClientError> {
         let (api, _) = self.version_of::<R>(version_max)?;
         self.prepare().await?;
-        // The broker may close an idle socket while the request is on its way.
+        // Retry an idempotent request once, as the broker may close an idle socket at any moment.
         let may_repeat = self.reuse.used_at.is_some() && is_repeatable(api);
         match self.call(request, version_max, time_max).await {
             Err(ClientError::Io { .. }) if may_repeat => self.reopen().await?,
@@ -255,7 +258,7 @@ impl Connection {
         self.reuse.used_at = self.reuse.options.as_ref().map(|_| Instant::now());
     }
 
-    /// Sends a request that is not answered: a produce request with acks=0.
+    /// Sends a request that has no response: a produce request with `acks=0`.
     pub async fn send<R: Request>(
         &mut self,
         request: &R,
@@ -289,7 +292,7 @@ impl Connection {
             address: self.address.clone(),
             api: api.name,
         };
-        // Brokers do not tell the versions of Streamgauge's own APIs.
+        // Brokers do not advertise Streamgauge's own APIs, so assume this client's versions.
         let (served_min, served_max) = match self.served.get(&R::KEY) {
             Some(served) => *served,
             None if !api.is_advertised || matches!(self.link, Link::Direct(..)) => {
@@ -345,7 +348,7 @@ impl Connection {
         })
     }
 
-    /// Returns the correlation id and the frame.
+    /// Encodes a request, and returns its correlation id and frame.
     fn encode<R: Request>(
         &mut self,
         version: i16,
@@ -362,7 +365,7 @@ impl Connection {
         Ok((correlation_id, frame))
     }
 
-    /// Returns the response without its length prefix.
+    /// Sends a request frame, and returns the response without its length prefix.
     async fn round_trip(&mut self, frame: Bytes) -> Result<Bytes, ClientError> {
         let failed = |source| failure(&self.address, source);
         let (stream, input) = match &mut self.link {
@@ -386,7 +389,7 @@ impl Connection {
         if size <= UNRESERVED_BYTES_MAX || BUDGET.limit() == usize::MAX {
             return read(stream, input, size).await.map_err(failed);
         }
-        // Callers copy the batches of a response once.
+        // Reserve twice the size, because callers copy a response's batches once.
         let reserved = timeout(MEMORY_WAIT_MAX, BUDGET.reserve(2 * size)).await;
         let reserved = reserved.unwrap_or_else(|_| Err(BUDGET.busy(2 * size)));
         let reserved = reserved.and_then(|it| memory::check_allocatable(2 * size).map(|()| it));
@@ -394,13 +397,13 @@ impl Connection {
         let reserved = reserved.map_err(|shortage| ClientError::of_shortage(what(), shortage))?;
         input.reserve(size + READ_BYTES);
         let response = read(stream, input, size).await.map_err(failed)?;
-        // The connection must not keep the buffer after the reservation has ended.
+        // Replace the large buffer, so that the connection does not keep it beyond the reservation.
         *input = BytesMut::from(&input[..]);
         Ok(memory::attach(response, reserved))
     }
 }
 
-/// Whether a request does no harm if the broker has already processed it.
+/// Whether a request is idempotent, and so safe to resend if the broker may have processed it.
 fn is_repeatable(api: &str) -> bool {
     const OTHERS: &str = "AddOffsetsToTxn AddPartitionsToTxn AlterShareGroupOffsets \
         ConsumerGroupDescribe EndTxn Fetch FindCoordinator Heartbeat Metadata OffsetCommit \
@@ -430,7 +433,7 @@ async fn read(stream: &mut Stream, input: &mut BytesMut, bytes: usize) -> io::Re
 
 fn failure(address: &str, source: io::Error) -> ClientError {
     match source.kind() {
-        // One side has refused the other's certificate, and would do so again.
+        // A rejected certificate would be rejected again, so return an error that is not retriable.
         io::ErrorKind::InvalidData => ClientError::Invalid {
             what: format!("TLS with {address}"),
             reason: source.to_string(),

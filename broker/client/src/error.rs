@@ -60,12 +60,12 @@ impl ClientError {
         }
     }
 
-    /// True if this process's working memory was in use, so that a retry can succeed.
+    /// True if the error is a temporary shortage of this process's working memory.
     pub fn lacks_memory(&self) -> bool {
         matches!(self, ClientError::Io { source, .. } if source.kind() == io::ErrorKind::OutOfMemory)
     }
 
-    /// The error for `what`, which has got no working memory.
+    /// Creates the error for a failure to reserve working memory for `what`.
     pub fn of_shortage(what: impl ToString, shortage: Shortage) -> ClientError {
         let kind = match shortage.is_temporary() {
             true => io::ErrorKind::OutOfMemory,
@@ -77,7 +77,7 @@ impl ClientError {
         }
     }
 
-    /// The error for a batch of `what`.
+    /// Creates the error for a failure to read a batch of `what`.
     pub fn of_batch(what: impl ToString, error: impl Into<ReadError>) -> ClientError {
         match error.into() {
             ReadError::Memory(shortage) => ClientError::of_shortage(what, shortage),
@@ -88,7 +88,7 @@ impl ClientError {
         }
     }
 
-    /// The broker's code, if a broker gave one.
+    /// Returns the Kafka error code, if the error has one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             ClientError::Refused { code, .. } => Some(*code),
@@ -105,7 +105,7 @@ pub fn shortage_of(error: &ClientError) -> Option<Shortage> {
     }
 }
 
-/// The error's text without Kafka's error code, unless that is all that the broker has said.
+/// Formats the error without its Kafka error code, unless the broker sent no message.
 pub fn without_code(error: &ClientError) -> String {
     match error {
         ClientError::Refused {
@@ -117,7 +117,7 @@ pub fn without_code(error: &ClientError) -> String {
     }
 }
 
-/// `Err` unless `code` is 0.
+/// Converts a non-zero Kafka error code into `ClientError::Refused`.
 pub(super) fn check(
     code: i16,
     what: impl FnOnce() -> String,

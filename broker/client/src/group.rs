@@ -1,8 +1,8 @@
 //! A member of a consumer group, with Kafka's classic protocol and the range assignor.
 //!
-//! Heartbeats are sent from `poll`. So a member that does not poll for the session timeout counts
-//! as dead, as with Kafka's `max.poll.interval.ms`. Offsets are committed when the caller asks for
-//! it, and before partitions are given up.
+//! Heartbeats are sent from `poll`, so a member that does not poll within the session timeout is
+//! considered dead, as with Kafka's `max.poll.interval.ms`. Offsets are committed on request, and
+//! before partitions are revoked.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,14 +32,14 @@ use super::range_assignor::{
 use super::retry::retrying;
 
 const PROTOCOL_TYPE: &str = "consumer";
-/// Later versions take a list of keys.
+/// The last version of FindCoordinator that takes a single key.
 const FIND_COORDINATOR_VERSION_MAX: i16 = 3;
 
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
     pub group: String,
     pub topics: Vec<String>,
-    /// Where to begin in partitions for which nothing was committed.
+    /// Where to start reading partitions that have no committed offset.
     pub start: StartOffset,
     /// Kafka's `session.timeout.ms`.
     pub session_timeout: Duration,
@@ -50,7 +50,7 @@ pub struct GroupOptions {
 }
 
 impl GroupOptions {
-    /// Kafka's defaults.
+    /// Creates options with Kafka's default timeouts.
     pub fn new(group: &str, topics: Vec<String>, start: StartOffset) -> GroupOptions {
         GroupOptions {
             group: group.to_owned(),
@@ -71,7 +71,7 @@ pub struct GroupConsumer {
     member_id: StrBytes,
     /// `None` while this is not a member of the group.
     membership: Option<Membership>,
-    /// The next offset of each partition that has processed records which are not committed yet.
+    /// The offset to commit for each partition that has processed but uncommitted records.
     processed: BTreeMap<TopicPartition, i64>,
 }
 
@@ -121,7 +121,7 @@ impl GroupConsumer {
         self.consumer.failures()
     }
 
-    /// Notes that the caller has processed `record` and those before it in its partition.
+    /// Marks `record` and those before it in its partition as processed, for the next commit.
     pub fn processed(&mut self, record: &ConsumedRecord) {
         let partition = TopicPartition::new(&record.topic, record.partition);
         self.processed.insert(partition, record.offset + 1);
@@ -167,8 +167,8 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Commits the offsets of the processed records and leaves the group. So the other members need
-    /// not wait for the session to expire.
+    /// Commits the offsets of the processed records and leaves the group, so that the other members
+    /// need not wait for the session to expire.
     pub async fn close(mut self) -> Result<(), ClientError> {
         let committed = self.commit().await;
         let Some(membership) = self.membership.take() else {
@@ -232,8 +232,8 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Returns true if the member must rejoin at once because of `error`. Also drops what `error`
-    /// has made invalid.
+    /// Resets the membership state that `error` invalidates. Returns true if the member must rejoin
+    /// immediately.
     fn dismissed(&mut self, error: &ClientError) -> bool {
         match error.code() {
             Some(ErrorCode::UnknownMemberId) => {
@@ -290,7 +290,7 @@ impl GroupConsumer {
         self.begin(assigned).await
     }
 
-    /// Sends a request that the coordinator answers only when the rebalance has come that far.
+    /// Sends JoinGroup or SyncGroup with a longer timeout, as the response waits for the rebalance.
     async fn call_rebalancing<R: Request>(
         &mut self,
         coordinator: i32,
@@ -308,7 +308,7 @@ impl GroupConsumer {
                 reason: "the topics' names are too long".to_owned(),
             })?;
         let milliseconds = |time: Duration| i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
-        // A coordinator first gives a new member its id (KIP-394).
+        // A new member joins twice, because the first response only assigns its id (KIP-394).
         for _ in 0..2 {
             let protocol = JoinGroupRequestProtocol::default()
                 .with_name(StrBytes::from_static_str(RANGE))

@@ -11,7 +11,7 @@ use super::retry::retrying;
 use super::{CommittedOffset, TopicPartition};
 
 impl Client {
-    /// Commits offsets for a group without members. Partitions of one topic should be adjacent.
+    /// Commits offsets for an empty group. `offsets` should be grouped by topic.
     pub async fn set_offsets(
         &mut self,
         group: &str,

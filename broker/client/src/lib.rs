@@ -1,9 +1,9 @@
 //! A small Kafka client for the command line, links, the demonstration and checks. It speaks
 //! Kafka's protocol and nothing else.
 //!
-//! `connection` is one socket. `cluster` finds the broker for a request, and retries. `producer`,
-//! `consumer`, `group` and `admin` are the operations. Everything takes `&mut self`: to do two
-//! things at once, open two clients.
+//! `connection` handles one socket. `cluster` routes requests to brokers, and retries them.
+//! `producer`, `consumer`, `group` and `admin` provide the operations. All methods take `&mut
+//! self`, so concurrent operations need separate clients.
 
 pub mod bulk;
 mod group_admin;

@@ -16,7 +16,7 @@ pub const EARLIEST_TIMESTAMP: i64 = -2;
 pub const LATEST_TIMESTAMP: i64 = -1;
 
 impl Client {
-    /// Returns an offset for each of the partitions, in their order.
+    /// Looks up the offset for `timestamp` in each of `partitions`, and returns them in that order.
     pub async fn list_offsets(
         &mut self,
         topic: &str,

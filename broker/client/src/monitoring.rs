@@ -1,4 +1,4 @@
-//! Asks the broker's HTTP API over the connection of a Kafka client. Only Streamgauge can answer.
+//! Calls the broker's HTTP API over a Kafka connection. Only Streamgauge supports this.
 
 use std::io;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use super::error::ClientError;
 
 const UNAVAILABLE: i16 = 503;
 
-/// What the HTTP API answered.
+/// A response of the HTTP API.
 #[derive(Debug, Clone)]
 pub struct MonitoringAnswer {
-    /// As in HTTP.
+    /// The HTTP status code.
     pub status: u16,
-    /// JSON.
+    /// The response body, in JSON.
     pub body: Bytes,
 }
 
@@ -35,7 +35,7 @@ impl MonitoringAnswer {
 }
 
 impl Client {
-    /// Asks for `target`, such as `/api/jobs`. The body is JSON.
+    /// Sends an HTTP API request for `target`, such as `/api/jobs`, to any broker. `body` is JSON.
     pub async fn ask_monitoring(
         &mut self,
         method: &str,
@@ -66,7 +66,7 @@ impl Client {
         Ok(MonitoringAnswer::of(response))
     }
 
-    /// Gets `target` from the leader of a partition. A few attempts follow a change of the leader.
+    /// Sends a GET for `target` to a partition's leader. Retries a few times, for a leader change.
     pub async fn ask_leader(
         &mut self,
         partition: &TopicPartition,
@@ -94,7 +94,7 @@ impl Client {
     }
 }
 
-/// Kafka closes the connection after a request that it does not know.
+/// Whether the broker closed the connection, as Kafka does after an unknown request.
 fn is_closed(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -1,8 +1,8 @@
-//! A producer: gathers records per partition and sends them together. With acks=all each record is
-//! stored once, however often it is sent.
+//! A producer that batches records per partition. With `acks=all` it is idempotent, so retries
+//! store no duplicates.
 //!
-//! Only one round of batches is in flight at a time. So the order is kept, and a failed round can
-//! be sent again unchanged.
+//! Only one round of batches is in flight at a time. This preserves the order, and allows a failed
+//! round to be resent unchanged.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -22,9 +22,9 @@ use super::cluster::{ANY_VERSION, Client, name_of};
 use super::error::{ClientError, check};
 use super::retry::Retry;
 
-/// Later versions name topics by id.
+/// The last version of Produce that identifies topics by name rather than by id.
 const PRODUCE_VERSION_MAX: i16 = 12;
-/// The most bytes that wait to be sent, over all partitions.
+/// The buffered bytes, across all partitions, at which the producer flushes.
 const PENDING_BYTES_MAX: usize = 1024 * 1024;
 
 /// The acknowledgement that a write waits for.
@@ -73,7 +73,7 @@ impl Default for ProducerOptions {
 #[derive(Clone, Debug, Default)]
 pub struct ProducerRecord<'a> {
     pub topic: &'a str,
-    /// `None`: chosen by the key, or any partition if there is no key.
+    /// The target partition. With `None`, the key decides, or any partition is used without a key.
     pub partition: Option<i32>,
     /// Milliseconds since the epoch.
     pub timestamp: i64,
@@ -95,14 +95,14 @@ pub struct Producer {
     pending_bytes: usize,
 }
 
-/// A topic's partitions, and the one that gets the records without a key until the next flush.
+/// A topic's partitions, and the sticky one that gets keyless records until the next flush.
 #[derive(Debug)]
 struct Partitions {
     ids: Vec<i32>,
     sticky: usize,
 }
 
-/// A batch on its way.
+/// An encoded batch that is being sent.
 #[derive(Debug)]
 struct Batch {
     partition: TopicPartition,
@@ -145,8 +145,8 @@ impl Producer {
         self.pending.is_empty()
     }
 
-    /// Sends everything and waits until it is acknowledged. Every batch is tried, and the first
-    /// error that remains is returned. Batches that failed are not kept.
+    /// Sends all buffered batches and waits for their acknowledgement. Every batch is attempted,
+    /// and the first error that retries do not resolve is returned. Failed batches are discarded.
     pub async fn flush(&mut self) -> Result<(), ClientError> {
         let pending = std::mem::take(&mut self.pending);
         self.pending_bytes = 0;
@@ -162,8 +162,8 @@ impl Producer {
             Err(error) => Err(error),
         };
         if result.is_err() {
-            // It is unknown whether the lost batches' sequence numbers were used, so continue as a
-            // new producer.
+            // The failed batches may or may not have used their sequence numbers, so start over
+            // with a new producer id.
             self.identity = None;
             self.sequences.clear();
         }
@@ -208,7 +208,7 @@ impl Producer {
                 let sequence = self.sequences.entry(partition.clone()).or_insert(0);
                 let count = builder.records_count() as i32;
                 builder = builder.producer(id, epoch, *sequence);
-                // After i32::MAX comes 0 (`DefaultRecordBatch.incrementSequence`).
+                // The sequence wraps from `i32::MAX` to 0 (`DefaultRecordBatch.incrementSequence`).
                 *sequence = sequence.wrapping_add(count) & i32::MAX;
             }
             let built = builder.compression(self.options.compression).build();
@@ -259,8 +259,8 @@ impl Producer {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Sends each batch to its leader once. Returns the batches that may be tried again, with the
-    /// reason.
+    /// Sends each batch to its leader once. Returns the batches to retry and the last retriable
+    /// error. The first non-retriable error is stored in `final_error`.
     async fn round(
         &mut self,
         batches: Vec<Batch>,
@@ -355,7 +355,8 @@ impl Producer {
     }
 }
 
-/// The broker's answer for a batch. A duplicate is a success: an earlier attempt has stored it.
+/// Extracts a batch's result from the response. A duplicate sequence number counts as success,
+/// because an earlier attempt has stored the batch.
 fn outcome(batch: &Batch, response: &ProduceResponse) -> Result<(), ClientError> {
     let partition = response
         .responses

@@ -20,8 +20,8 @@ use super::cluster::{name_of, text};
 pub(super) const RANGE: &str = "range";
 const VERSION_MAX: i16 = 3;
 
-/// Cuts each topic's partitions into one range for each of its members, both in order. If they
-/// cannot be divided evenly, the first ranges are one longer.
+/// Splits each topic's partitions into one contiguous range per subscribed member, in member order.
+/// If they do not divide evenly, the first members get one extra partition.
 pub(super) fn assign(
     members: &BTreeMap<String, Vec<String>>,
     partitions: &BTreeMap<String, Vec<i32>>,
@@ -61,7 +61,7 @@ pub(super) fn encode_subscription(topics: &[String]) -> Option<Bytes> {
     Some(out.freeze())
 }
 
-/// A member's topics; `None` for bytes that are no subscription.
+/// Decodes a member's subscribed topics. Returns `None` if the bytes are invalid.
 pub(super) fn decode_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
     let version = bytes.try_get_i16().ok()?.min(VERSION_MAX);
     guard::check_subscription(version, &bytes).ok()?;
@@ -89,7 +89,7 @@ pub(super) fn encode_assignment(partitions: &[TopicPartition]) -> Option<Bytes> 
     Some(out.freeze())
 }
 
-/// A member's partitions: none for empty bytes, `None` for bytes that are no assignment.
+/// Decodes a member's assigned partitions. Empty bytes give an empty list, invalid ones `None`.
 pub fn decode_assignment(mut bytes: Bytes) -> Option<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Some(Vec::new());

@@ -1,4 +1,4 @@
-//! Decides when to try again: the waits double, under one deadline.
+//! Retries with exponential backoff, under an overall deadline.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::error::ClientError;
 
-/// Up to Kafka's `retry.backoff.max.ms`.
+/// The retry backoff. Its maximum is Kafka's default `retry.backoff.max.ms`.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Evaluates `$attempt` until it succeeds. If `$retry` gives up, the enclosing function returns the
@@ -26,7 +26,7 @@ macro_rules! retrying {
 }
 pub(crate) use retrying;
 
-/// The attempts of one operation.
+/// The retry state of one operation.
 #[derive(Debug)]
 pub struct Retry {
     deadline: Instant,
@@ -41,8 +41,7 @@ impl Retry {
         }
     }
 
-    /// Waits before the next attempt. Returns `error` if a retry would not help or the time is
-    /// over.
+    /// Sleeps before the next attempt. Returns `error` if it is not retriable or time has run out.
     pub async fn after(&mut self, error: ClientError) -> Result<(), ClientError> {
         let backoff = self.backoff.next_wait();
         if !error.is_retriable() || Instant::now() + backoff >= self.deadline {

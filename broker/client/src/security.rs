@@ -22,7 +22,7 @@ use super::oauth::{self, Bearer};
 const CHAIN: &str = "ssl.keystore.certificate.chain";
 const KEY: &str = "ssl.keystore.key";
 
-/// librdkafka's names for the properties of Java's client.
+/// Maps librdkafka's property names to those of the Java client.
 const LIBRDKAFKA: [(&str, &str); 7] = [
     (
         "sasl.oauthbearer.client.id",
@@ -39,7 +39,7 @@ const LIBRDKAFKA: [(&str, &str); 7] = [
     ("ssl.key.pem", KEY),
 ];
 
-/// The properties that are read. The types of stores follow from their content.
+/// The supported properties. The type of a key or trust store is detected from its content.
 const KNOWN: &str = "sasl.jaas.config sasl.mechanism \
     sasl.password sasl.username security.protocol ssl.certificate.location ssl.key.location \
     ssl.key.password ssl.keystore.certificate.chain ssl.keystore.key ssl.keystore.location \
@@ -57,7 +57,7 @@ pub struct Login {
     mechanism: Mechanism,
     user: String,
     password: Secret,
-    /// For OAUTHBEARER. Clones share its token.
+    /// The token source for OAUTHBEARER. Clones of the login share its token.
     bearer: Option<Arc<Bearer>>,
 }
 
@@ -74,7 +74,7 @@ impl ClientSecurity {
         ignored.into_iter().map(name).collect()
     }
 
-    /// Reads the stores that the properties name, in the spelling of Java or of librdkafka.
+    /// Parses Java or librdkafka client properties, and loads the key and trust stores they name.
     pub fn from_properties(text: &str) -> Result<Self, String> {
         let named = properties::parse(text).into_iter();
         let mut properties =
@@ -105,7 +105,7 @@ impl ClientSecurity {
     }
 }
 
-/// The name of a property in Java's client.
+/// Translates a librdkafka property name to the Java client's. Other names are unchanged.
 fn in_java(name: &str) -> &str {
     let found = LIBRDKAFKA.iter().find(|(other, _)| *other == name);
     found.map_or(name, |(_, java)| java)
@@ -127,7 +127,8 @@ impl Login {
             .is_some_and(|url| mechanism == Mechanism::OauthBearer && url.starts_with("file:"));
         let options = match options {
             Ok(options) => options.unwrap_or_default(),
-            // A token file needs no login module, so the line may be meant for another program.
+            // Ignore an invalid JAAS config: a token file needs none, so it may be for another
+            // program.
             Err(_) if has_token_file => BTreeMap::new(),
             Err(error) => return Err(format!("sasl.jaas.config: {error}")),
         };
@@ -139,7 +140,7 @@ impl Login {
                 bearer: Some(Arc::new(Bearer::from_settings(&get, &options)?)),
             });
         }
-        // The second form is librdkafka's.
+        // Take each option from the JAAS config, or else from librdkafka's `sasl.` property.
         let option = |name| {
             let found = options
                 .get(name)
@@ -155,8 +156,8 @@ impl Login {
         })
     }
 
-    /// The password, or the message with the token. A token endpoint has a time limit of its own,
-    /// so this comes before the connection.
+    /// Returns the password, or the OAUTHBEARER message with a token. Call this before connecting,
+    /// because a request to a token endpoint has its own timeout.
     pub(super) async fn secret(&self) -> Result<Secret, ClientError> {
         match &self.bearer {
             Some(bearer) => bearer.message().await,
@@ -164,7 +165,7 @@ impl Login {
         }
     }
 
-    /// Logs in, and returns for how long the session lasts, if it ends.
+    /// Authenticates the connection, and returns the session lifetime if the broker limits it.
     pub(super) async fn on(
         &self,
         connection: &mut Connection,

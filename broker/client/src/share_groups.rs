@@ -19,17 +19,17 @@ use super::cluster::{ANY_VERSION, Client, name_of, text};
 use super::error::{ClientError, check};
 use super::retry::retrying;
 
-/// How far a share group is in a partition.
+/// A share group's progress in one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareOffset {
-    /// The first offset that is not finished. `None` before the group's first fetch.
+    /// The offset of the first unfinished record. `None` before the group's first fetch.
     pub start_offset: Option<i64>,
-    /// The records that are not finished. `None` if that is unknown, as before Kafka 4.2.
+    /// The number of unfinished records. `None` if it is unknown, as before Kafka 4.2.
     pub lag: Option<i64>,
 }
 
 impl Client {
-    /// `None` if there is no such group, or if it is of another kind.
+    /// Describes a share group. Returns `None` if the group does not exist or has another type.
     pub async fn describe_share_group(
         &mut self,
         group: &str,
@@ -79,7 +79,7 @@ impl Client {
         }))
     }
 
-    /// The partitions for which a share group has state, with or without members.
+    /// Returns a share group's offsets in all partitions where it has state, even without members.
     pub async fn share_offsets(
         &mut self,
         group: &str,
@@ -120,8 +120,8 @@ impl Client {
         Ok(offsets)
     }
 
-    /// Sets start offsets of a share group without members, which is created if it does not exist.
-    /// The group forgets what it has finished after them, and its delivery counts.
+    /// Sets the start offsets of an empty share group, and creates the group if it does not exist.
+    /// This discards its acknowledgements beyond those offsets, and its delivery counts.
     pub async fn set_share_offsets(
         &mut self,
         group: &str,

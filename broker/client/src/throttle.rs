@@ -1,7 +1,7 @@
-//! Reads the pause that a quota imposes from any response.
+//! Extracts the quota throttle time from a response of any API.
 //!
-//! Since KIP-219, a broker answers at once and then ignores the connection for `throttle_time_ms`.
-//! A request that is sent earlier would spend its timeout in the socket's buffer.
+//! Since KIP-219, a broker responds at once and then mutes the connection for `throttle_time_ms`. A
+//! request sent during that time would use up its timeout in the socket's buffer.
 
 use std::time::Duration;
 
@@ -10,16 +10,16 @@ use streamgauge_protocol::codec::{Decodable, HeaderVersion, Request};
 use streamgauge_protocol::frame::decode_response;
 use streamgauge_protocol::messages::{ApiVersionsResponse, ProduceResponse, ResponseHeader};
 
-/// Bounds the pause that one response can impose.
+/// The upper limit for the throttle time of one response.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 
-/// `frame` must have passed the checks of `decode_checked_response`.
+/// Returns a response's throttle time. `frame` must have passed `decode_checked_response`.
 pub(super) fn pause_in<R: Request>(api: &str, version: i16, frame: Bytes) -> Duration {
     let time_ms = time_ms::<R>(api, version, frame).and_then(|ms| u64::try_from(ms).ok());
     Duration::from_millis(time_ms.unwrap_or(0)).min(PAUSE_MAX)
 }
 
-/// The message crate has no trait for the field. In most responses it is the first one.
+/// Reads `throttle_time_ms`, mostly by position, as the message crate has no trait for it.
 fn time_ms<R: Request>(api: &str, version: i16, mut frame: Bytes) -> Option<i32> {
     let (version_min, position) = match api {
         "Produce" => {

@@ -1,10 +1,11 @@
 //! Writes records and a group's offsets in one transaction.
 //!
-//! After an error, the caller starts a new producer with the same id, which fences this one and
-//! ends its transaction, and reads the offsets again.
+//! After an error, the caller must start a new producer with the same id, and reread the offsets.
+//! The new producer fences this one and ends its transaction.
 //!
-//! A quota pauses the connection that has exceeded it, perhaps for longer than a transaction may
-//! last. So records have connections of their own, and a transaction can commit during a pause.
+//! A quota throttles the connection that exceeded it, possibly for longer than the transaction
+//! timeout. So records use separate connections, and a transaction can commit while they are
+//! throttled.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -31,36 +32,37 @@ use super::cluster::{Client, name_of, text};
 use super::consumer::ConsumedRecord;
 use super::error::{ClientError, check};
 
-/// Every client reads gzip, while other codecs need add-ons. Without compression, a record could
-/// exceed the target's limit.
+/// Batches use gzip, which every client reads, while other codecs need add-ons. Without
+/// compression, a record could exceed the target's size limit.
 const GZIP_LEVEL: i32 = 1;
-/// Later versions belong to the second transaction protocol (KIP-890), which older brokers lack.
+/// The highest version of transaction requests. Later ones belong to transaction protocol version 2
+/// (KIP-890), which older brokers lack.
 const TRANSACTION_VERSION_MAX: i16 = 3;
 const PRODUCE_VERSION_MAX: i16 = 9;
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
-/// Only a single record makes a larger batch.
+/// The maximum batch size. Only a batch with a single record may exceed it.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 const BATCH_BYTES_MIN: usize = 1 << 10;
 /// After this time, [`TransactionalProducer::commit_some`] begins no further batch.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(15);
-/// Under a quota, batches shrink until the pause after each is shorter than this.
+/// Under a quota, batches shrink until the throttle time after each is below this.
 const PAUSE_WANTED_MAX: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub struct TransactionalProducer {
     client: Client,
-    /// Sends the records.
+    /// A separate client for produce requests, so that their throttling does not delay commits.
     writer: Client,
-    /// Also the name of the group that has the offsets.
+    /// The transactional id, which is also the id of the group that stores the offsets.
     id: TransactionalId,
     producer_id: ProducerId,
     epoch: i16,
-    /// By [`Coordinator`].
+    /// The cached broker id of each coordinator, indexed by [`Coordinator`].
     coordinators: [Option<i32>; 2],
     sequences: HashMap<TopicPartition, i32>,
-    /// Shrinks until batches fit the topic's `max.message.bytes`.
+    /// The batch size limit, halved until batches fit the topic's `max.message.bytes`.
     batch_bytes_max: usize,
-    /// Follows the pauses that a quota imposes.
+    /// A second batch size limit, which adapts to the quota's throttle times.
     quota_bytes_max: usize,
 }
 
@@ -112,14 +114,14 @@ impl TransactionalProducer {
         self.producer_id.0
     }
 
-    /// The pause that a quota still imposes on records. The next transaction begins after it.
+    /// Returns the remaining throttle time for producing, which delays the next transaction.
     pub fn throttle_time(&self) -> Duration {
         self.writer.throttle_time()
     }
 
-    /// Writes records to partitions of a topic, and commits offsets for partitions of that topic.
-    /// Ends the transaction early if a quota imposes a pause or its time runs short. Removes the
-    /// records that it has committed. A partition with records left gets the offset of the first,
+    /// In one transaction, writes `records` to `topic` and commits `offsets` for its partitions.
+    /// Commits early if a quota throttles it or time runs short. Committed records are removed from
+    /// `records`. For a partition with records left, it commits the offset of the first of them
     /// instead of the one in `offsets`. Returns the committed offsets.
     pub async fn commit_some(
         &mut self,
@@ -128,7 +130,8 @@ impl TransactionalProducer {
         offsets: &[(i32, i64)],
         metadata: &str,
     ) -> Result<Vec<(i32, i64)>, ClientError> {
-        // Every partition of a transaction gets a marker, and a throttled one reaches only one.
+        // When throttled, the transaction writes to only one partition. Add only that one, because
+        // every added partition gets a marker.
         let pause = self.throttle_time();
         let count = if pause.is_zero() { records.len() } else { 1 };
         sleep(pause).await;
@@ -156,7 +159,7 @@ impl TransactionalProducer {
         Ok(offsets)
     }
 
-    /// Writes a batch of the first records, and returns their number.
+    /// Produces one batch from the start of `records`, and returns its record count.
     async fn write_batch(
         &mut self,
         partition: &TopicPartition,
@@ -211,7 +214,7 @@ impl TransactionalProducer {
         calling.await.map(drop)
     }
 
-    /// A batch of the first records, and their number.
+    /// Builds one batch from the start of `records`, and returns it with its record count.
     async fn next_batch(
         &mut self,
         partition: &TopicPartition,
@@ -270,7 +273,8 @@ impl TransactionalProducer {
             .call_broker(leader, &request, PRODUCE_VERSION_MAX)
             .await
         {
-            // The broker may have closed an idle socket. It knows a duplicate by its sequence.
+            // Retry once, as the broker may have closed an idle socket. It deduplicates by
+            // sequence.
             Err(ClientError::Io { .. }) => {
                 writer
                     .call_broker(leader, &request, PRODUCE_VERSION_MAX)
@@ -323,7 +327,7 @@ impl TransactionalProducer {
         calling.await.map(drop)
     }
 
-    /// Retries while the coordinator is busy or moves.
+    /// Sends a request to the `kind` coordinator, and retries while that is busy or has moved.
     async fn call<R: Request>(
         &mut self,
         kind: Coordinator,
@@ -356,7 +360,7 @@ impl TransactionalProducer {
     }
 }
 
-/// The size of the next batch, after one that has caused this pause.
+/// Returns the next batch size limit, given the throttle time `pause` that the last batch caused.
 fn resized(bytes: usize, pause: Duration) -> usize {
     let bytes = match pause {
         _ if pause > PAUSE_WANTED_MAX => bytes / 2,
@@ -366,7 +370,7 @@ fn resized(bytes: usize, pause: Duration) -> usize {
     bytes.clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX)
 }
 
-/// A response without any partition is an error too.
+/// Returns the first non-zero error code, or 0. No codes at all give `UnknownServerError`.
 fn first_error(codes: impl Iterator<Item = i16>) -> i16 {
     let first = codes.min_by_key(|code| *code == 0);
     first.unwrap_or(ErrorCode::UnknownServerError.code())

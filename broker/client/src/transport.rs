@@ -6,8 +6,9 @@ use std::io;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-/// Carries requests to brokers, as a caller that is already authenticated.
+/// Delivers requests to brokers on behalf of an already authenticated principal.
 pub trait Transport: Debug + Send + Sync {
-    /// Returns the response to a request. Neither has a length prefix. `None` is any broker.
+    /// Sends a request to `broker`, or to any broker for `None`, and returns the response. Neither
+    /// frame has a length prefix.
     fn call(&self, broker: Option<i32>, request: Bytes) -> BoxFuture<'_, io::Result<Bytes>>;
 }

@@ -8,8 +8,8 @@ use streamgauge_physical_plan::alert::change::{Change, State, Time};
 
 pub const LINK_DOWN: &str = "LinkDown";
 
-/// A firing alert without receivers. If it fires already, `before` is its last record, whose start
-/// it keeps.
+/// Builds a firing alert without receivers. If it is already firing, `before` is its last record,
+/// whose start time is kept.
 pub fn firing(
     name: &str,
     labels: BTreeMap<String, String>,
@@ -40,7 +40,7 @@ pub fn firing(
     }
 }
 
-/// The end of a firing alert.
+/// Builds the record that resolves a firing alert.
 pub fn resolved(firing: Change, reason: Option<String>, now_ms: i64) -> Change {
     let now = Time::new(now_ms);
     Change {

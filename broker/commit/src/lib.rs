@@ -20,7 +20,7 @@ pub fn commit(_: TokenStream) -> TokenStream {
         false => (ARCHIVED.to_owned(), Vec::new()),
     };
     let commit = hash.get(..DIGITS).unwrap_or("unknown commit");
-    // Cargo recompiles a crate when a file that it includes has changed.
+    // Include the git files, so that Cargo recompiles the calling crate when they change.
     let include = |file| format!("const _: &[u8] = include_bytes!({file:?});");
     let includes = String::from_iter(files.iter().map(include));
     let block = format!("{{ {includes} {commit:?} }}");
@@ -29,7 +29,7 @@ pub fn commit(_: TokenStream) -> TokenStream {
 
 /// The hash of HEAD, and the files that change with it.
 fn checked_out() -> Option<(String, Vec<String>)> {
-    // A copy may lie inside the repository of another project.
+    // Fail unless git tracks this package: a copy may lie inside another project's repository.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     let branch = git(&["rev-parse", "--symbolic-full-name", "HEAD"])?;
     let path = |name| git(&["rev-parse", "--path-format=absolute", "--git-path", name]);

@@ -59,7 +59,7 @@ pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
     advice
 }
 
-/// Warns of settings of tiered storage that lack their counterpart.
+/// Warns about a tiered storage setting that has no effect without a remote store URL.
 fn on_remote_store(config: &BrokerConfig) -> Option<String> {
     let remote = config.remote();
     if remote.is_enabled && remote.store.is_none() {
@@ -129,8 +129,8 @@ fn on_security(config: &BrokerConfig) -> Vec<String> {
     advice
 }
 
-/// Advice about a topic: the settings made on the topic itself, and the number of voters, which are
-/// its replicas and its witness.
+/// Warnings about a topic. `own` has the settings made on the topic itself, and `voters` counts its
+/// replicas and its witness.
 pub fn on_topic(own: &ConfigMap, voters: usize) -> Vec<String> {
     let said = own
         .iter()

@@ -11,39 +11,39 @@ use super::security::{SecurityConfig, is_public};
 use super::settings::{BrokerLayers, Origin, StaticSettings};
 use super::topic::TopicConfig;
 
-/// The settings that a broker was started with. Field names are the settings' with underscores.
-/// Settings without effect have no field.
+/// The settings that a broker was started with. Each field is named after its setting, with
+/// underscores for dots. Settings without effect have no field.
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {
     pub node_id: i32,
     pub cluster_id: Option<String>,
     pub broker_rack: Option<String>,
     pub listeners: Vec<Listener>,
-    /// The addresses that clients are told: one for each of `listeners`, in the same order.
+    /// The addresses advertised to clients: one for each of `listeners`, in the same order.
     pub advertised_listeners: Vec<Listener>,
-    /// Addresses for HTTP.
     pub http_listeners: Vec<Listener>,
-    /// True if `http.listeners` is the default, so that another port will do as well.
+    /// True if `http.listeners` was not set, so that the broker may fall back to another port.
     pub http_port_may_change: bool,
     pub http_allowed_hosts: Vec<String>,
     pub ingest: super::ingest::IngestConfig,
     pub query: super::query::QueryConfig,
     /// Whether `/metrics` has series for each partition.
     pub metrics_partitions: bool,
-    /// The most that a client may push at a time.
+    /// The maximum size of one client telemetry push.
     pub telemetry_max_bytes: i32,
     pub alert_receivers_file: Option<PathBuf>,
     pub log_dirs: Vec<PathBuf>,
     /// Host and port for broker-to-broker traffic, by node id; empty for a broker alone.
     pub controller_quorum_voters: BTreeMap<i32, String>,
-    /// Address for other brokers; absent on a broker that is a cluster of its own.
+    /// The inter-broker address. `None` for a standalone broker.
     pub peer_address: Option<String>,
     pub security: SecurityConfig,
 
     pub num_partitions: i32,
     pub default_replication_factor: i16,
     pub auto_create_topics_enable: bool,
-    /// How long a leader keeps asking a transaction's coordinator, and how often.
+    /// The total time for which a leader retries adding a partition to a transaction. The next
+    /// field is the delay between retries.
     pub add_partitions_to_txn_retry_backoff_max_ms: i64,
     pub add_partitions_to_txn_retry_backoff_ms: i64,
     pub auto_leader_rebalance_enable: bool,
@@ -55,19 +55,19 @@ pub struct BrokerConfig {
     pub max_connections_per_ip_overrides: BTreeMap<IpAddr, usize>,
     pub connections_max_idle_ms: i64,
     pub socket_request_max_bytes: usize,
-    /// `None`: left to the system.
+    /// `None` uses the operating system's default.
     pub socket_receive_buffer_bytes: Option<usize>,
-    /// `None`: left to the system.
+    /// `None` uses the operating system's default.
     pub socket_send_buffer_bytes: Option<usize>,
     pub socket_listen_backlog_size: i32,
-    /// Memory of requests in flight; `None`: no limit.
+    /// The memory limit for requests in flight. `None` means no limit.
     pub queued_max_request_bytes: Option<usize>,
-    /// `None`: one for each core.
+    /// `None` means one thread for each core.
     pub num_network_threads: Option<usize>,
     pub request_timeout_ms: i64,
 
     pub fetch_max_bytes: i32,
-    /// `replica.selector.class` is Kafka's `RackAwareReplicaSelector`.
+    /// Whether `replica.selector.class` is Kafka's `RackAwareReplicaSelector`.
     pub selects_replicas_by_rack: bool,
     pub max_incremental_fetch_session_cache_slots: usize,
 
@@ -116,9 +116,10 @@ pub struct BrokerConfig {
     pub declarations_dir: Option<PathBuf>,
     pub external_registry: Option<super::registry::RegistryConfig>,
     pub aggregation_combine_interval_ms: i64,
-    /// Unless it was changed at run time.
+    /// The limit at startup. A dynamic config may override it.
     pub aggregation_state_bytes_max: i64,
-    /// Unless it was changed at run time. -1 follows the machine's memory.
+    /// The limit at startup, which a dynamic config may override. -1 derives it from the machine's
+    /// memory.
     pub aggregation_memory_bytes_max: i64,
     pub all_aggregations_paused: bool,
     pub auto_upgrade_delay_ms: i64,
@@ -135,11 +136,11 @@ pub struct BrokerConfig {
     pub settings: StaticSettings,
 }
 
-/// `NAME://host:port`.
+/// A listener, written as `NAME://host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     pub name: String,
-    /// Empty: every interface.
+    /// An empty host binds all interfaces.
     pub host: String,
     pub port: u16,
 }
@@ -169,20 +170,20 @@ const PEER_LISTENER: &str = "streamgauge.peer.listener";
 const PEER_JOIN: &str = "streamgauge.peer.join";
 
 impl BrokerConfig {
-    /// The floor of free disk space; `None` if it follows from the disk's size.
+    /// The minimum free disk space. `None` if it is derived from the disk's size.
     pub fn disk_free_bytes_min(&self) -> Option<u64> {
         let value = self.settings.value("streamgauge.disk.free.min.bytes")?;
         u64::try_from(value.as_integer()?).ok()
     }
 
-    /// The limit on the size of the jobs' internal logs, unless it was changed at run time; `None`
-    /// if it follows from the disk's size.
+    /// The size limit of the jobs' internal logs, which a dynamic config may override. `None` if it
+    /// is derived from the disk's size.
     pub fn aggregation_disk_bytes_max(&self) -> Option<u64> {
         let name = "streamgauge.aggregation.disk.max.bytes";
         u64::try_from(self.settings.value(name)?.as_integer()?).ok()
     }
 
-    /// The working memory budget; `None` if it follows from the machine's memory.
+    /// The working memory budget. `None` if it is derived from the machine's memory.
     pub fn working_memory_bytes_max(&self) -> Option<u64> {
         let value = self
             .settings
@@ -190,7 +191,7 @@ impl BrokerConfig {
         u64::try_from(value.as_integer()?).ok()
     }
 
-    /// The brokers that found the cluster. They vote on its metadata until other voters are chosen.
+    /// The initial voters, which form the cluster and vote on its metadata until others are chosen.
     pub fn voters(&self) -> Vec<i32> {
         match self.controller_quorum_voters.is_empty() {
             true => vec![self.node_id],
@@ -198,7 +199,7 @@ impl BrokerConfig {
         }
     }
 
-    /// The further brokers through which this one may join, with their inter-broker addresses.
+    /// The additional brokers through which this one may join, with their inter-broker addresses.
     pub fn join_peers(&self) -> BTreeMap<i32, String> {
         let mut read = Reader {
             settings: &self.settings,
@@ -423,7 +424,8 @@ impl BrokerConfig {
         (is_public(host) && self.security.peer_certs_dir.is_none()).then_some(address)
     }
 
-    /// Brokers trust each other fully, so an open inter-broker port bypasses every login.
+    /// Returns an error if clients must log in but the inter-broker port is open. Brokers trust
+    /// each other fully, so that port would bypass every login.
     fn unprotected_peers(&self) -> Option<ConfigProblem> {
         let address = self.open_peer_address()?;
         let mut listeners = self.listeners.iter().zip(&self.security.listeners);
@@ -441,7 +443,7 @@ impl BrokerConfig {
         })
     }
 
-    /// This broker's layers if no settings were made at run time.
+    /// This broker's config layers, without any dynamic settings.
     pub fn layers(&self) -> BrokerLayers<'_> {
         BrokerLayers::of_static(&self.settings)
     }
@@ -482,19 +484,19 @@ impl Reader<'_> {
             .unwrap_or_else(|| panic!("{name} is read as a number"))
     }
 
-    /// A number whose definition bounds it to the range of `T`.
+    /// Reads a numeric setting whose definition bounds it to the range of `T`.
     pub(super) fn number<T: TryFrom<i64>>(&self, name: &str) -> T {
         T::try_from(self.integer(name))
             .unwrap_or_else(|_| panic!("the definition of {name} does not bound it to its type"))
     }
 
-    /// A number that has no default.
+    /// Reads a numeric setting that has no default. `None` if it is not set.
     fn optional(&self, name: &str) -> Option<usize> {
         let value = self.settings.value(name)?;
         usize::try_from(value.as_integer()?).ok()
     }
 
-    /// A limit; a negative number means that there is none.
+    /// Reads a limit. A negative value means no limit, and yields `None`.
     fn limit(&self, name: &str) -> Option<usize> {
         usize::try_from(self.integer(name)).ok()
     }
@@ -517,7 +519,8 @@ impl Reader<'_> {
         self.settings.value(name).map(|value| value.to_string())
     }
 
-    /// Empty elements are skipped, as scripts that build a list often leave a trailing comma.
+    /// Reads a list. Skips empty elements, as scripts that build a list often leave a trailing
+    /// comma.
     pub(super) fn list(&self, name: &str) -> Vec<String> {
         match self.settings.value(name) {
             Some(ConfigValue::List(list)) => list.into_iter().filter(|it| !it.is_empty()).collect(),
@@ -572,7 +575,7 @@ impl Reader<'_> {
         })
     }
 
-    /// The listeners that a setting names. Each has a name of its own and a security protocol.
+    /// Parses a list of listeners. Each must have a unique name and a security protocol.
     fn listeners(&mut self, name: &str, protocols: &BTreeMap<String, String>) -> Vec<Listener> {
         let mut listeners: Vec<Listener> = Vec::new();
         for element in self.list(name) {
@@ -634,7 +637,7 @@ impl Reader<'_> {
         protocols
     }
 
-    /// Brokers in Kafka's form of voters: `1@host:port,2@host:port`.
+    /// Parses a list of brokers in Kafka's voter format: `1@host:port,2@host:port`.
     fn peers(&mut self, name: &str) -> BTreeMap<i32, String> {
         let mut peers = BTreeMap::new();
         for element in self.list(name) {
@@ -684,7 +687,8 @@ impl Reader<'_> {
         voters
     }
 
-    /// An initial voter that finds nobody founds a cluster, so only other brokers may ask to join.
+    /// Rejects `streamgauge.peer.join` on an initial voter, which would form a new cluster if it
+    /// found no peers.
     fn check_join_peers(&mut self) {
         if self.peers(PEER_JOIN).is_empty() {
             return;
@@ -703,7 +707,8 @@ impl Reader<'_> {
         }
     }
 
-    /// This broker's address among the voters, or from its own setting.
+    /// This broker's inter-broker address: from the voter list, or else
+    /// `streamgauge.peer.listener`.
     fn peer_address(&mut self) -> Option<String> {
         let node_id: i32 = self.number("node.id");
         let voters = self.known_voters();
@@ -729,8 +734,8 @@ impl Reader<'_> {
         Some(address)
     }
 
-    /// The address that clients of each listener are told. A listener that `advertised.listeners`
-    /// does not name is advertised as it is: Kafka would tell its clients of no broker at all.
+    /// The advertised address of each listener. One that `advertised.listeners` omits is advertised
+    /// with its own address, whereas Kafka would return no brokers to its clients.
     fn advertised(
         &mut self,
         listeners: &[Listener],
@@ -767,8 +772,8 @@ impl Reader<'_> {
         advertised.collect()
     }
 
-    /// As in Kafka, two listeners may share a port only if one has an IPv4 address and the other an
-    /// IPv6 address.
+    /// Reports listeners that share a port. As in Kafka, that is allowed only if one has an IPv4
+    /// address and the other an IPv6 address.
     fn check_ports(&mut self, listeners: &[Listener]) {
         for (index, listener) in listeners.iter().enumerate() {
             let shares_port = listeners[..index].iter().any(|other| {
@@ -805,7 +810,7 @@ impl Reader<'_> {
         }
         let queued = self.integer("queued.max.request.bytes");
         let request = self.integer("socket.request.max.bytes");
-        // Kafka refuses this, too.
+        // Like Kafka, reject a memory limit that is smaller than the largest request.
         if (1..request).contains(&queued) {
             self.conflict(
                 Some("queued.max.request.bytes"),

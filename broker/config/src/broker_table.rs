@@ -38,11 +38,12 @@ pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 
 /// The brokers that get no new replicas; see `controller::cordon`.
 pub const CORDONED_BROKERS: &str = "streamgauge.cordoned.brokers";
-/// Where `broker remove` and `broker rebalance` keep their state. Brokers do not read it.
+/// This and the next setting hold the state of `broker remove` and `broker rebalance`. Brokers do
+/// not read them.
 pub const REASSIGNMENT_OWNER: &str = "streamgauge.reassignment.owner";
 pub const REASSIGNMENT_STATE: &str = "streamgauge.reassignment.state";
 
-/// A limit that can be raised while jobs pause because of it.
+/// The limit on job state. It is dynamic, so it can be raised while jobs are paused at the limit.
 pub const AGGREGATION_STATE_BYTES_MAX: &str = "streamgauge.aggregation.state.max.bytes";
 pub const AGGREGATION_DISK_BYTES_MAX: &str = "streamgauge.aggregation.disk.max.bytes";
 pub const AGGREGATION_MEMORY_BYTES_MAX: &str = "streamgauge.aggregation.memory.max.bytes";
@@ -56,10 +57,10 @@ pub const AUTO_UPGRADE_DELAY: &str = "streamgauge.auto.upgrade.delay.ms";
 /// Bytes a second; see `shard::backlogs`.
 pub const CATCH_UP_RATE_MIN: &str = "streamgauge.catch.up.min.rate";
 
-/// The floor of free disk space; see `space` in the crate of replicas.
+/// The minimum free disk space; see `space` in the replica crate.
 pub const DISK_FREE_BYTES_MIN: &str = "streamgauge.disk.free.min.bytes";
 
-/// Sorted by name.
+/// All broker settings, sorted by name.
 #[rustfmt::skip]
 pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("add.partitions.to.txn.retry.backoff.max.ms", Int, "100", AtLeast(0),
@@ -676,14 +677,14 @@ pub static ALIASES: &[(&str, &str)] = &[
 const PEER_SECURITY: &str =
     "brokers authenticate each other with the certificates in streamgauge.peer.certs.dir";
 
-/// Security settings of Kafka that would mean nothing here, and why.
+/// Kafka's security settings that do not apply here, each with the reason.
 pub static WITHOUT_MEANING: &[(&str, &str)] = &[
     ("sasl.mechanism.controller.protocol", PEER_SECURITY),
     ("sasl.mechanism.inter.broker.protocol", PEER_SECURITY),
     ("security.inter.broker.protocol", PEER_SECURITY),
 ];
 
-/// The definition of a broker setting, by its own name.
+/// The definition of a broker setting, by its canonical name and not an alias.
 pub fn broker_definition(name: &str) -> Option<&'static Definition> {
     BROKER_DEFINITIONS
         .binary_search_by(|candidate| candidate.name.cmp(name))
@@ -691,8 +692,8 @@ pub fn broker_definition(name: &str) -> Option<&'static Definition> {
         .and_then(|index| BROKER_DEFINITIONS.get(index))
 }
 
-/// Whether a setting changes anything in this version. A topic default does if its topic setting
-/// does, so that only one table has the mark.
+/// Whether a setting has any effect in this version. For a topic default, this follows its topic
+/// setting, so that only the topic table needs the flag.
 pub fn has_effect(definition: &Definition) -> bool {
     let mut topics = super::topic_table::TOPIC_DEFINITIONS
         .iter()
@@ -705,7 +706,7 @@ pub fn has_effect(definition: &Definition) -> bool {
         && (topics.peek().is_none() || topics.any(|topic| topic.definition.has_effect))
 }
 
-/// Whether a setting exists only on running brokers, like Kafka's `QuotaConfig.brokerQuotaConfigs`.
+/// Whether a setting can be set only at run time, like Kafka's `QuotaConfig.brokerQuotaConfigs`.
 pub fn is_dynamic_only(name: &str) -> bool {
     [
         CORDONED_BROKERS,
@@ -746,7 +747,7 @@ fn is_topic_default(name: &str) -> bool {
     super::topic_table::TOPIC_DEFINITIONS
         .iter()
         .flat_map(|topic| topic.synonyms)
-        // Only the finest unit of a setting can be changed at run time, as in Kafka.
+        // As in Kafka, only the synonym with the finest unit (ms, not hours) is dynamic.
         .any(|synonym| synonym.name == name && synonym.factor == 1)
         && name != "log.flush.scheduler.interval.ms"
         && name != "streamgauge.remote.backup"

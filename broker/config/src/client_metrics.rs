@@ -1,5 +1,5 @@
-//! Subscriptions to metrics that clients push (KIP-714): their settings, and the clients that they
-//! are about. Codes and messages are those of Kafka's `ClientMetricsConfigs`.
+//! Subscriptions to metrics that clients push (KIP-714): their settings, and which clients they
+//! match. Error codes and messages are those of Kafka's `ClientMetricsConfigs`.
 
 use regex_automata::meta::Regex;
 use thiserror::Error;
@@ -11,12 +11,13 @@ const INTERVAL: &str = "interval.ms";
 const MATCH: &str = "match";
 const METRICS: &str = "metrics";
 
-/// How often clients push that no subscription is about. They then push nothing, but ask again.
+/// The default push interval. A client that matches no subscription pushes nothing, but requests
+/// its subscriptions again at this interval.
 pub const PUSH_INTERVAL_MS: i32 = 300_000;
 const INTERVAL_MS_MIN: i32 = 100;
 const INTERVAL_MS_MAX: i32 = 3_600_000;
 
-/// What a subscription can go by.
+/// The client properties that a subscription can match on.
 const PROPERTIES: [&str; 6] = [
     "client_instance_id",
     "client_id",
@@ -26,7 +27,7 @@ const PROPERTIES: [&str; 6] = [
     "client_source_port",
 ];
 
-/// Sorted by name.
+/// All settings of a subscription, sorted by name.
 pub static CLIENT_METRICS_DEFINITIONS: &[Definition] = &[
     Definition::new(
         INTERVAL,
@@ -57,22 +58,22 @@ pub fn client_metrics_definition(name: &str) -> Option<&'static Definition> {
     definitions.find(|definition| definition.name == name)
 }
 
-/// A subscription, ready for use.
+/// A parsed and validated subscription.
 #[derive(Debug)]
 pub struct Subscription {
-    /// The beginnings of names.
+    /// The name prefixes of the metrics to push.
     pub metrics: Vec<String>,
     pub interval_ms: i32,
-    /// A pattern for each property that matters.
+    /// Pairs of a client property and the pattern that it must match.
     conditions: Vec<(String, Regex)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SubscriptionError {
-    /// Kafka calls this an invalid request.
+    /// Returned to the client as INVALID_REQUEST, as in Kafka.
     #[error("{0}")]
     Request(String),
-    /// Kafka calls this an invalid config.
+    /// Returned to the client as INVALID_CONFIG, as in Kafka.
     #[error("{0}")]
     Config(String),
 }
@@ -111,7 +112,7 @@ impl Subscription {
             )));
         }
         let conditions = list(MATCH)?;
-        // All patterns together get what the library allows a single one.
+        // Divide the regex library's default size limit for one pattern among all the patterns.
         let bytes_max = (10 << 20) / conditions.len().max(1);
         let conditions = conditions.iter().map(|text| {
             let illegal =
@@ -139,7 +140,8 @@ impl Subscription {
         })
     }
 
-    /// Whether the subscription is about a client, whose properties `property` knows.
+    /// Whether the subscription matches a client. `property` looks up the client's properties by
+    /// name.
     pub fn is_about(&self, property: impl Fn(&str) -> String) -> bool {
         let mut conditions = self.conditions.iter();
         conditions.all(|(name, pattern)| pattern.is_match(&property(name)))

@@ -10,13 +10,12 @@ use thiserror::Error;
 pub struct Definition {
     pub name: &'static str,
     pub config_type: ConfigType,
-    /// The default in text form. `None` is Kafka's null: the setting is not set, and something else
-    /// decides.
+    /// The default in text form. `None` is Kafka's null: the setting has no value unless it is set.
     pub default: Option<&'static str>,
     pub validator: Validator,
     pub documentation: &'static str,
-    /// `false`: the setting is checked and shown for the sake of Kafka's tools, and changes nothing
-    /// in this version. Whoever sets it is warned.
+    /// If false, the setting is validated and shown for the sake of Kafka's tools, but changes
+    /// nothing in this version. Setting it causes a warning.
     pub has_effect: bool,
 }
 
@@ -41,7 +40,7 @@ pub enum Validator {
     Any,
     AtLeast(i64),
     Between(i64, i64),
-    /// Between the first two, or equal to the third.
+    /// A number between the first two values, or equal to the third.
     BetweenOr(i64, i64, i64),
     OneOf(&'static [&'static str]),
     /// Every element of a list is one of these.
@@ -49,8 +48,7 @@ pub enum Validator {
     NotEmpty,
     /// `*`, or elements `partition:broker`.
     ThrottledReplicas,
-    /// A feature that this broker does not have: only the first text is accepted, and the second is
-    /// the reason.
+    /// For an unsupported feature: the only accepted value, and the reason to show for any other.
     Only(&'static str, &'static str),
 }
 
@@ -229,7 +227,7 @@ impl Definition {
     }
 }
 
-/// `partition:broker`, both decimal.
+/// Whether `text` has the form `partition:broker`, with two decimal numbers.
 fn is_replica(text: &str) -> bool {
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
     text.split_once(':')

@@ -1,6 +1,6 @@
-//! The settings of single consumer groups (KIP-848) and share groups (KIP-932). Each number
-//! overrides the broker setting of the same name after `group.`, within bounds that the broker
-//! sets.
+//! Per-group settings of consumer groups (KIP-848) and share groups (KIP-932). Each numeric one
+//! overrides the broker setting of the same name with the prefix `group.`, within the broker's
+//! bounds.
 
 use jiff::SpanRelativeTo;
 use jiff::fmt::temporal::SpanParser;
@@ -17,10 +17,10 @@ pub(super) const AUTO_OFFSET_RESET: &str = "share.auto.offset.reset";
 pub(super) const ISOLATION_LEVEL: &str = "share.isolation.level";
 pub(super) const RENEW_ENABLE: &str = "share.renew.acknowledge.enable";
 
-/// The most groups that have settings.
+/// The maximum number of groups that can have their own settings.
 pub const GROUPS_MAX: usize = 10_000;
 
-/// The name of a group's number, and those of the broker's default and bounds for it.
+/// The names of a numeric group setting, and of the broker settings with its default and bounds.
 #[derive(Clone, Copy)]
 pub(super) struct Bounded {
     pub name: &'static str,
@@ -99,7 +99,7 @@ const fn number(bounded: Bounded, min: i64, documentation: &'static str) -> Defi
     )
 }
 
-/// Sorted by name. A setting without a default has that of the broker.
+/// All group settings, sorted by name. One without a default inherits the broker's value.
 #[rustfmt::skip]
 pub static GROUP_DEFINITIONS: &[Definition] = &[
     number(CONSUMER_HEARTBEAT_INTERVAL, 1,
@@ -153,7 +153,7 @@ impl OffsetReset {
     }
 }
 
-/// Reads `PnDTnHnMn.nS`. As in Java's `Duration`, there are no larger units.
+/// Parses `PnDTnHnMn.nS` into milliseconds. As in Java's `Duration`, days are the largest unit.
 fn duration_ms(text: &str) -> Option<i64> {
     let span = SpanParser::new().parse_span(text).ok()?;
     let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
@@ -165,12 +165,12 @@ pub fn group_definition(name: &str) -> Option<&'static Definition> {
     GROUP_DEFINITIONS.iter().find(|known| known.name == name)
 }
 
-/// The number that a group has set.
+/// The value of a numeric setting, if the group overrides it.
 pub fn own_value(overrides: &ConfigMap, name: &str) -> Option<i32> {
     overrides.get(name)?.trim().parse().ok()
 }
 
-/// The number for groups that have not set one; 0 if the setting is no number.
+/// The broker's default for a numeric group setting, or 0 if the setting is not numeric.
 pub fn default_value(broker: &StaticSettings, name: &str) -> i64 {
     let definition = broker_definition(&format!("group.{name}"));
     definition.map_or(0, |definition| broker_value(broker, definition.name))

@@ -36,7 +36,7 @@ const ENVIRONMENT_OF_COMMAND_LINE: &[&str] = &[
 pub struct ConfigLoader {
     settings: StaticSettings,
     kafka: KafkaSettings,
-    /// `KAFKA_*` variables that stand for no setting.
+    /// `KAFKA_*` variables that do not correspond to any setting.
     unknown_variables: BTreeSet<String>,
     /// `KAFKA_*` variables that were set without `--kafka-env`.
     ignored_variables: BTreeSet<String>,
@@ -77,7 +77,7 @@ impl ConfigLoader {
         Self::default()
     }
 
-    /// Sets a default of the program's own, as in development mode. Call it before the other
+    /// Sets a default chosen by the program, as in development mode. Call it before the other
     /// sources.
     pub fn program(&mut self, key: &str, value: &str) {
         self.set(key, value, Origin::Program);
@@ -154,7 +154,8 @@ impl ConfigLoader {
             }
             let plain = rest.to_ascii_lowercase().replace('_', ".");
             let own = format!("streamgauge.{plain}");
-            // `STREAMGAUGE_PORT` is a guess at a setting of ours, and not Kafka's removed `port`.
+            // Report `STREAMGAUGE_PORT` as an unknown setting, instead of ignoring it as Kafka's
+            // removed `port`.
             let key = if find(&plain).is_none() && find(&own).is_some() || plain == "port" {
                 own
             } else {
@@ -176,7 +177,8 @@ impl ConfigLoader {
                 continue;
             };
             let is_known = find_scoped(&key).is_some() || kafka::may_ignore(&key, &value);
-            // The others are for the JVM, for the image's scripts, or for clients.
+            // Unknown variables only cause a warning: they are for the JVM, the image's scripts or
+            // clients.
             if is_known || kafka::is_critical(&key) {
                 self.set(&key, &value, Origin::Environment { variable });
             } else {
@@ -210,7 +212,8 @@ impl ConfigLoader {
             Err(problem) => self.problems.push(problem),
         }
         self.settings.unused = self.warnings_on_unused();
-        // Conflicts are reported beside other problems. Refused settings have their defaults here.
+        // Also check for conflicts, to report all problems at once. Rejected settings have their
+        // defaults.
         match BrokerConfig::from_settings(self.settings, hostname) {
             Ok(config) if self.problems.is_empty() => return Ok(config),
             Ok(_) => {}
@@ -238,7 +241,8 @@ impl ConfigLoader {
     }
 
     fn set(&mut self, key: &str, value: &str, origin: Origin) {
-        // Kafka's defaults do not apply to flags like `--peers`, where an empty value is an error.
+        // Validate a flag like `--peers` even if it has Kafka's default value, so that an empty
+        // value is an error.
         let is_own_flag = matches!(&origin, Origin::Flag { name } if name != "--set");
         if kafka::may_ignore(key, value) && !(is_own_flag && find(key).is_some()) {
             let text = value.to_owned();
@@ -290,12 +294,14 @@ impl ConfigLoader {
     }
 }
 
-/// Compose files leave a variable empty to unset it.
+/// Whether a user has set the variable. Compose files unset one by leaving it empty, and Kubernetes
+/// generates service links.
 fn is_set_by_user((variable, value): &(String, String)) -> bool {
     !value.trim().is_empty() && !kafka::is_service_link(variable, value)
 }
 
-/// In Kafka, `log.dirs` wins over `log.dir`, whatever their order.
+/// Whether `key` is an alias. Aliases are applied first, because in Kafka `log.dirs` wins over
+/// `log.dir`, whatever their order.
 fn is_alias(key: &str) -> bool {
     ALIASES.iter().any(|(alias, _)| *alias == key)
 }
@@ -309,7 +315,7 @@ fn find(key: &str) -> Option<&'static Definition> {
     broker_definition(name)
 }
 
-/// Also finds `listener.name.SCOPE.SETTING`, and returns the scope.
+/// Like `find`, but also accepts `listener.name.SCOPE.SETTING`, and returns the scope.
 fn find_scoped(key: &str) -> Option<(Option<String>, &'static Definition)> {
     let Some(rest) = key.strip_prefix("listener.name.") else {
         return Some((None, find(key)?));
@@ -323,7 +329,8 @@ fn find_scoped(key: &str) -> Option<(Option<String>, &'static Definition)> {
     })
 }
 
-/// The secret setting whose file this key names. From the environment, `_file` comes as `.file`.
+/// If `key` is `NAME_file` for a secret setting, returns `NAME`. An environment variable yields
+/// `NAME.file`, which is accepted too.
 fn secret_in_file(key: &str) -> Option<&str> {
     let secret = key.strip_suffix("file")?.strip_suffix(['_', '.'])?;
     find_scoped(secret)?.1.is_sensitive().then_some(secret)

@@ -7,19 +7,20 @@ use std::str::Chars;
 pub struct Property {
     pub name: String,
     pub value: String,
-    /// The line on which it begins, from 1.
+    /// The 1-based number of the line on which the property begins.
     pub line: usize,
 }
 
 impl Property {
-    /// False for what may be a line of a key in PEM, and so must not be shown.
+    /// Whether the name contains a dot. If not, it may be a line of a PEM key, and must not be
+    /// shown.
     pub fn has_usual_name(&self) -> bool {
         self.name.contains('.')
     }
 }
 
 /// Reads properties as `java.util.Properties` does, and trims their values as Kafka does. The text
-/// may begin with a byte order mark. Of equal names, the last one counts.
+/// may begin with a byte order mark. If a name repeats, its last value wins.
 pub fn parse(text: &str) -> Vec<Property> {
     let mut properties: Vec<Property> = Vec::new();
     let mut lines = (1..).zip(without_mark(text).lines().map(str::trim_start));
@@ -55,7 +56,7 @@ pub fn parse(text: &str) -> Vec<Property> {
     properties
 }
 
-/// True if the first setting of a text is written as `name=value`, which is no YAML mapping.
+/// True if the first setting in `text` is written as `name=value`, and so is not YAML.
 pub(super) fn is_properties(text: &str) -> bool {
     let mut lines = without_mark(text).lines().map(str::trim_start);
     let first = lines.find(|line| is_significant(line)).unwrap_or_default();
@@ -72,7 +73,7 @@ fn is_significant(line: &str) -> bool {
     !line.is_empty() && !line.starts_with(['#', '!'])
 }
 
-/// The letter that follows a backslash; `None` at the end of a line.
+/// Decodes the escape sequence after a backslash. `None` at the end of a line.
 fn unescape(letters: &mut Chars<'_>) -> Option<char> {
     Some(match letters.next()? {
         'n' => '\n',

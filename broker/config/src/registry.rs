@@ -23,7 +23,7 @@ pub struct RegistryConfig {
 }
 
 impl Reader<'_> {
-    /// `None` if jobs use the built-in registry.
+    /// Reads the settings of the external registry. `None` if jobs use the built-in one.
     pub(super) fn external_registry(&mut self) -> Option<RegistryConfig> {
         let urls = self.list(REGISTRY_URL);
         let user_info = self.text(USER_INFO);

@@ -14,7 +14,7 @@ pub const RESTORE: &str = "streamgauge.remote.restore";
 pub const RESTORE_FORCE: &str = "streamgauge.remote.restore.force";
 pub const RESTORE_SAVE_POINT: &str = "streamgauge.remote.restore.save.point.enable";
 pub const DRILL_DIR: &str = "streamgauge.remote.drill.dir";
-/// A setting of topics, and the default for them.
+/// The name of both the topic setting that enables backup and its broker-wide default.
 pub const BACKUP: &str = "streamgauge.remote.backup";
 const ENDPOINT: &str = "streamgauge.remote.endpoint";
 pub const CREDENTIALS: &str = "streamgauge.remote.credentials";
@@ -29,10 +29,10 @@ const TRUST_STORE: &str = "streamgauge.remote.ssl.truststore.location";
 #[derive(Clone, Debug)]
 pub struct RemoteConfig {
     pub is_enabled: bool,
-    /// `None` if no topic can be tiered.
+    /// The remote store. `None` if none is configured, so that no topic can be tiered.
     pub store: Option<StoreConfig>,
     pub cache_bytes: usize,
-    /// At most the upload interval.
+    /// `remote.log.manager.task.interval.ms`, capped at the upload interval.
     pub task_interval: Duration,
     pub upload_interval_ms: i64,
     /// Whether a new cluster begins with the contents of the store.
@@ -48,7 +48,7 @@ pub enum StoreConfig {
 #[derive(Clone, Debug)]
 pub struct S3Config {
     pub bucket: String,
-    /// Without a slash at either end; may be empty.
+    /// The key prefix, without a slash at either end. It may be empty.
     pub prefix: String,
     pub endpoint: Option<String>,
     pub region: String,
@@ -68,7 +68,7 @@ pub enum Credentials {
         session_token: Option<Secret>,
     },
     File(PathBuf),
-    /// From the cloud's metadata service.
+    /// Credentials from the cloud's instance metadata service.
     Instance,
     WebIdentity,
     Container,
@@ -80,7 +80,8 @@ pub fn copy_rate(image: &dyn ConfigImage, node_id: i32, settings: &StaticSetting
     rate(&layers, "remote.log.manager.copy.max.bytes.per.second")
 }
 
-/// The same for its reads of remote records.
+/// The limit of a broker's remote reads in bytes per second, if it has one. It can change at run
+/// time.
 pub fn fetch_rate(image: &dyn ConfigImage, node_id: i32, settings: &StaticSettings) -> Option<u64> {
     let layers = BrokerLayers::new(image, node_id, settings);
     rate(&layers, "remote.log.manager.fetch.max.bytes.per.second")
@@ -99,7 +100,7 @@ pub fn is_restore_forced(settings: &StaticSettings) -> bool {
     is_on(settings, RESTORE_FORCE)
 }
 
-/// Whether a restore keeps the objects after a missing one.
+/// Whether a restore keeps the objects that follow a missing one, which leaves a gap.
 pub fn accepts_gaps(settings: &StaticSettings) -> bool {
     is_on(settings, "streamgauge.remote.restore.accept.gaps")
 }
@@ -116,7 +117,7 @@ fn is_on(settings: &StaticSettings, name: &str) -> bool {
     settings.value(name).and_then(|it| it.as_bool()) == Some(true)
 }
 
-/// The directory that takes the writes of a drill in place of the store.
+/// The directory to which a restore drill writes, instead of the remote store.
 pub fn drill_dir(settings: &StaticSettings) -> Option<PathBuf> {
     settings.get(DRILL_DIR).map(|it| PathBuf::from(&it.text))
 }
@@ -125,7 +126,7 @@ pub fn drill_dir(settings: &StaticSettings) -> Option<PathBuf> {
 type Problem = (&'static str, String);
 
 impl Reader<'_> {
-    /// The settings must have passed [`Self::check_remote`].
+    /// Reads the tiered storage settings, which must have passed [`Self::check_remote`].
     pub(super) fn remote(&self) -> RemoteConfig {
         let cache_bytes = self.integer("streamgauge.remote.cache.bytes");
         let upload_interval_ms = self.integer("streamgauge.remote.upload.interval.ms");
@@ -215,7 +216,7 @@ impl Reader<'_> {
 
     fn credentials(&self) -> Result<Credentials, Problem> {
         let given = |name| self.text(name).filter(|it| !it.is_empty());
-        // These become parts of headers.
+        // Allow only visible ASCII, since these values are sent in HTTP headers.
         for name in [KEY_ID, SESSION_TOKEN, KMS_KEY] {
             if given(name).is_some_and(|it| !it.bytes().all(|byte| byte.is_ascii_graphic())) {
                 return Err((name, "must have only visible ASCII characters".into()));

@@ -1,7 +1,7 @@
 //! The settings of TLS, SASL and ACLs, in typed form.
 //!
-//! As in Kafka, `listener.name.NAME.` before a setting makes it that of one listener, and
-//! `listener.name.NAME.MECHANISM.` that of one mechanism there. The HTTP port has the name `HTTP`.
+//! As in Kafka, the prefix `listener.name.NAME.` scopes a setting to one listener, and
+//! `listener.name.NAME.MECHANISM.` to one of its mechanisms. The HTTP port has the name `HTTP`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use super::definition::ConfigValue;
 use super::settings::{StaticSettings, scope_of};
 
 pub const HTTP: &str = "HTTP";
-/// The name of those among `http.listeners` that use TLS.
+/// The listener name of the `http.listeners` that use TLS.
 pub const HTTPS: &str = "HTTPS";
 const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
@@ -38,12 +38,12 @@ pub struct SecurityConfig {
     pub controller_quota_window_seconds: f64,
 }
 
-/// The ways in which the clients of a listener prove who they are.
+/// A listener's TLS and authentication settings.
 #[derive(Clone, Debug)]
 pub struct ListenerSecurity {
     pub name: String,
     pub tls: Option<TlsConfig>,
-    /// Empty on a listener without SASL.
+    /// The enabled SASL mechanisms. Empty on a listener without SASL.
     pub mechanisms: BTreeMap<Mechanism, MechanismConfig>,
     pub tokens: Option<TokenConfig>,
 }
@@ -52,7 +52,7 @@ pub struct ListenerSecurity {
 pub struct MechanismConfig {
     /// The users of `sasl.jaas.config`, with their passwords.
     pub users: Vec<(String, Secret)>,
-    /// Whether the users in the cluster's metadata count as well.
+    /// Whether the users stored in the cluster's metadata can log in as well.
     pub takes_stored_users: bool,
     pub connections_max_reauth_ms: Option<i64>,
 }
@@ -72,7 +72,7 @@ pub struct TlsConfig {
     pub stores: Stores,
     pub client_auth: ClientAuth,
     pub versions: Vec<String>,
-    /// Empty for all that are safe.
+    /// The allowed cipher suites. Empty allows all safe ones.
     pub cipher_suites: Vec<String>,
     pub mapping_rules: MappingRules,
 }
@@ -98,7 +98,7 @@ pub struct Stores {
 #[derive(Clone, Debug)]
 pub enum Store {
     File(PathBuf),
-    /// PEM that stands in the settings.
+    /// PEM text given directly in the settings.
     Text(Secret),
 }
 
@@ -133,7 +133,7 @@ impl Stores {
 }
 
 impl ListenerSecurity {
-    /// Whether a client gets in without proving who it is.
+    /// Whether a client can connect without authenticating.
     pub fn admits_strangers(&self) -> bool {
         let needs_certificate = |tls: &TlsConfig| tls.client_auth == ClientAuth::Required;
         self.mechanisms.is_empty() && !self.tls.as_ref().is_some_and(needs_certificate)
@@ -146,10 +146,10 @@ pub(super) fn is_public(host: &str) -> bool {
     host != "localhost" && !address.is_ok_and(|address| address.is_loopback())
 }
 
-/// The settings as one listener sees them, or one of its mechanisms.
+/// A view of the settings that applies the overrides of one listener, or one of its mechanisms.
 struct Scoped<'a> {
     settings: &'a StaticSettings,
-    /// The narrowest first.
+    /// The scopes to search, narrowest first.
     scopes: Vec<String>,
 }
 
@@ -214,7 +214,8 @@ impl Reader<'_> {
         let enforces = self
             .text("authorizer.class.name")
             .is_some_and(|name| !name.is_empty());
-        // An open listener beside secured ones is likely on a private network.
+        // A public HTTP port needs a login by default if any Kafka listener does, since an open
+        // listener beside secured ones is likely on a private network.
         let is_open = match http_listeners
             .iter()
             .any(|listener| is_public(&listener.host))
@@ -234,7 +235,7 @@ impl Reader<'_> {
                 .number("connection.failed.authentication.delay.ms"),
             sasl_server_max_receive_size: self.number("sasl.server.max.receive.size"),
             max_connection_creation_rate: self.number("max.connection.creation.rate"),
-            // Kafka does not count the sample that is under way.
+            // Subtract one sample, because Kafka does not count the one in progress.
             quota_window_seconds: (self.integer("quota.window.num") - 1).max(1) as f64
                 * self.integer("quota.window.size.seconds") as f64,
             controller_quota_window_seconds: self.integer("controller.quota.window.num") as f64
@@ -273,7 +274,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The HTTP port takes the passwords and tokens of the other listeners, unless it has its own.
+    /// The security of the HTTP port. It accepts the passwords and tokens of the other listeners,
+    /// unless it has its own.
     fn http_security(
         &mut self,
         http: &[Listener],
@@ -293,7 +295,8 @@ impl Reader<'_> {
             plain.takes_stored_users = true;
         }
         let has_tls = http.iter().any(|listener| listener.name == HTTPS);
-        // Another listener may expect more of a token than the common settings do.
+        // Unless HTTP has its own key URL, copy another listener's token settings, which may be
+        // stricter than the common ones.
         let has_own = Scoped::new(self.settings, HTTP, Some(Mechanism::OauthBearer))
             .own(KEYS_URL)
             .is_some();
@@ -319,7 +322,8 @@ impl Reader<'_> {
                 format!("listener {listener} needs ssl.keystore.location"),
             );
         }
-        // Clients that log in need a certificate only if their own listener says so (KIP-684).
+        // On a listener with logins, only its own `ssl.client.auth` can require a certificate
+        // (KIP-684).
         let client_auth = match has_login {
             true => scoped.own("ssl.client.auth"),
             false => scoped.value("ssl.client.auth"),
@@ -360,7 +364,7 @@ impl Reader<'_> {
             });
         let users: Vec<_> = users.collect();
         MechanismConfig {
-            // As in Kafka, a list of users for PLAIN is complete.
+            // As in Kafka, if PLAIN has a list of users, no other user can log in with it.
             takes_stored_users: mechanism != Mechanism::Plain || users.is_empty(),
             users,
             connections_max_reauth_ms: Some(scoped.integer("connections.max.reauth.ms"))
@@ -370,7 +374,7 @@ impl Reader<'_> {
 
     fn tokens(&self, listener: &str) -> Option<TokenConfig> {
         let scoped = Scoped::new(self.settings, listener, Some(Mechanism::OauthBearer));
-        // `mechanism` reports a text that cannot be parsed.
+        // Ignore parse errors here, since `mechanism` reports them.
         let options = scoped.text("sasl.jaas.config");
         let options = options.and_then(|text| jaas::options(&text).ok());
         let option = |name: &str| Some(options.as_ref()?.get(name)?.expose().to_owned());
@@ -390,7 +394,8 @@ impl Reader<'_> {
         })
     }
 
-    /// Reads principals between semicolons; the subjects of certificates have commas.
+    /// Parses a list of principals. Semicolons separate them, since certificate subjects have
+    /// commas.
     fn principals(&mut self, name: &str) -> Vec<Principal> {
         let text = self.text(name).unwrap_or_default();
         let mut principals = Vec::new();
@@ -410,7 +415,8 @@ impl Reader<'_> {
         principals
     }
 
-    /// Refuses settings that no listener would read: a slip in a name could leave one unprotected.
+    /// Rejects scoped settings that no listener would read: a typo could leave a listener
+    /// unprotected.
     fn check_scopes(&mut self, listeners: &[Listener]) {
         let settings = self.settings;
         for (scope, name) in settings.scoped_names() {

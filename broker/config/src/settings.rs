@@ -1,6 +1,6 @@
-//! Settings in text form, and the layers that they come from. Each layer hides those after it: the
-//! topic's settings, this broker's at run time, those for all brokers at run time, this broker's at
-//! its start (file, environment, flags), and the defaults.
+//! Settings in text form, and the layers that they come from. In order of precedence: the topic's
+//! settings, this broker's dynamic ones, the cluster-wide dynamic ones, this broker's static ones
+//! (file, environment, flags), and the defaults.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,7 +30,7 @@ pub enum ConfigSource {
 #[derive(Clone, Default)]
 pub struct StaticSettings {
     values: BTreeMap<&'static str, StaticValue>,
-    /// The settings of single listeners and mechanisms, by [`scope_of`] them.
+    /// The settings of individual listeners and mechanisms, keyed by [`scope_of`] their names.
     scoped: BTreeMap<String, StaticSettings>,
     /// The address of Kafka's controller listener, if it is bound instead of the peer address.
     pub(super) peer_bound_at: Option<String>,
@@ -57,7 +57,7 @@ pub enum Origin {
     Flag {
         name: String,
     },
-    /// The program's own choice, as in development mode.
+    /// A default chosen by the program, as in development mode.
     Program,
 }
 
@@ -97,7 +97,7 @@ pub trait ConfigImage {
     }
 }
 
-/// A numeric setting that was made at run time, for this broker or else for all.
+/// The dynamic value of a numeric setting: this broker's, or else the cluster-wide one.
 pub fn dynamic_long(image: &dyn ConfigImage, broker: i32, name: &str) -> Option<i64> {
     [Some(broker), None].into_iter().find_map(|broker| {
         let text = image.broker_overrides(broker)?.get(name)?;
@@ -141,7 +141,7 @@ impl StaticSettings {
         scoped.get(name).and_then(|_| scoped.value(name))
     }
 
-    /// The scope and the name of each such value.
+    /// The scope and the name of each setting that was given for one listener or mechanism.
     pub fn scoped_names(&self) -> impl Iterator<Item = (&String, &'static str)> {
         self.scoped
             .iter()
@@ -202,8 +202,8 @@ impl<'a> BrokerLayers<'a> {
         set.or_else(|| self.fixed.value(name))
     }
 
-    /// All values that were given for the named settings, the one in force first. Defaults are not
-    /// included.
+    /// All explicit values of the named settings with their sources, in order of precedence.
+    /// Defaults are not included.
     pub fn said<'n>(
         &self,
         names: impl Iterator<Item = &'n str> + Clone,
@@ -248,7 +248,8 @@ impl fmt::Debug for StaticSettings {
     }
 }
 
-/// The name of a listener, perhaps with a mechanism, in a form that environment variables can have.
+/// Normalises a listener name, with an optional mechanism, to lower case and dots, so that
+/// environment variables can express it.
 pub fn scope_of(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '-'], ".")
 }

@@ -5,12 +5,12 @@ use super::broker::Reader;
 use super::group::{self, Bounded, OffsetReset};
 use super::settings::{BrokerLayers, ConfigImage, ConfigMap, StaticSettings, dynamic_long};
 
-/// A broker's settings for share groups. Reading them parses text, so keep the result.
+/// A broker's settings for share groups. Building this parses text, so callers should cache it.
 #[derive(Clone, Debug)]
 pub struct ShareConfig {
-    /// The most members of one group.
+    /// The maximum number of members in one group.
     pub group_size_max: usize,
-    /// The most share sessions on this broker.
+    /// The maximum number of share sessions on this broker.
     pub sessions_max: usize,
     pub state_topic_partitions: i32,
     pub state_topic_replication_factor: i16,
@@ -31,7 +31,7 @@ pub struct ShareConfig {
 pub struct ShareGroupConfig {
     pub session_timeout_ms: i32,
     pub heartbeat_interval_ms: i32,
-    /// The least time between two assignments.
+    /// The minimum time between two assignments.
     pub assignment_interval_ms: i32,
     pub record_lock_duration_ms: i32,
     pub delivery_count_limit: i16,
@@ -40,21 +40,22 @@ pub struct ShareGroupConfig {
     pub auto_offset_reset: OffsetReset,
     pub reads_committed: bool,
     pub may_renew: bool,
-    /// Not yet checked against the [`DeadLetterPolicy`] or the topic's own settings.
+    /// The group's dead-letter topic. It has not been validated against the [`DeadLetterPolicy`] or
+    /// the topic's own settings.
     pub dead_letter_topic: Option<String>,
     /// Whether a dead letter has the key and the value of its record.
     pub copies_dead_letters: bool,
 }
 
-/// What the broker demands of dead-letter topics (KIP-1191).
+/// The broker's requirements for dead-letter topics (KIP-1191).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetterPolicy {
-    /// Empty if any name will do.
+    /// The required prefix of the topic name. Empty allows any name.
     pub topic_prefix: String,
     pub creates_topics: bool,
 }
 
-/// The broker's default of a group's number, and its bounds.
+/// The broker's default and bounds for a numeric group setting.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
     name: &'static str,
@@ -64,7 +65,8 @@ struct Limits {
 }
 
 impl Limits {
-    /// The bounds may have changed since the group set its value. As in Kafka, they win.
+    /// The group's value or the default. As in Kafka, the group's value is clamped to the bounds,
+    /// which may have changed since it was set.
     fn value(self, overrides: &ConfigMap) -> i32 {
         let own = group::own_value(overrides, self.name);
         own.map_or(self.default, |own| own.min(self.max).max(self.min))
@@ -72,7 +74,7 @@ impl Limits {
 }
 
 impl ShareConfig {
-    /// Takes a few map lookups, so it can be called for each request.
+    /// The effective settings of a group. This is cheap enough to call for each request.
     pub fn of_group(&self, image: &dyn ConfigImage, group_id: &str) -> ShareGroupConfig {
         let none = ConfigMap::new();
         let overrides = image.group_overrides().get(group_id).unwrap_or(&none);
@@ -109,7 +111,7 @@ impl ShareConfig {
 }
 
 impl DeadLetterPolicy {
-    /// Both settings can be changed at run time.
+    /// Reads the current policy. Both of its settings can change at run time.
     pub fn of(image: &dyn ConfigImage, node_id: i32, settings: &StaticSettings) -> Self {
         let layers = BrokerLayers::new(image, node_id, settings);
         let prefix = layers.value("errors.deadletterqueue.topic.name.prefix");

@@ -14,10 +14,10 @@ use super::topic_table::{AGGREGATION, TopicDefinition, topic_definition};
 pub struct TopicConfig {
     /// The aggregation declaration, YAML; `None` for an ordinary topic.
     pub aggregation: Option<String>,
-    /// Whether a record's age counts from its write instead of its timestamp. For the side topics
-    /// of jobs, this comes from the metadata.
+    /// Whether retention measures a record's age from its write time instead of its timestamp. For
+    /// the side topics of jobs, this comes from the metadata.
     pub ages_by_write_time: bool,
-    /// Whether retention also waits for a record whose timestamp is later by `retention.ms`.
+    /// Whether a record also stays until the log has one with a timestamp `retention.ms` later.
     pub ages_by_newest_record: bool,
     /// Whether retention waits for the jobs that read the topic. This comes from the metadata.
     pub awaits_jobs: bool,
@@ -25,14 +25,14 @@ pub struct TopicConfig {
     pub compression_type: CompressionType,
     pub compression_gzip_level: i32,
     pub compression_zstd_level: i32,
-    /// How long a compacted topic keeps deletions.
+    /// How long a compacted topic keeps tombstones.
     pub delete_retention_ms: i64,
     /// Replicas that may catch up no faster than their brokers'
     /// `follower.replication.throttled.rate`.
     pub follower_throttled: ThrottledReplicas,
     pub flush: Flush,
     pub index_interval_bytes: i32,
-    /// Replicas that, while they lead, send to replicas that catch up no faster than
+    /// Replicas that, as leaders, send to lagging followers no faster than
     /// `leader.replication.throttled.rate`.
     pub leader_throttled: ThrottledReplicas,
     /// How long a record may stay uncompacted.
@@ -46,11 +46,12 @@ pub struct TopicConfig {
     /// How long a record is safe from compaction.
     pub min_compaction_lag_ms: i64,
     pub min_insync_replicas: i32,
-    /// The link that alone may write the topic. This is no setting: it comes from the metadata.
+    /// For a mirror, the link that alone may write to it. It comes from the metadata, not a
+    /// setting.
     pub mirror_link: Option<String>,
-    /// -1: no limit.
+    /// -1 means no limit.
     pub retention_bytes: i64,
-    /// -1: no limit.
+    /// -1 means no limit.
     pub retention_ms: i64,
     pub segment_bytes: i32,
     pub segment_index_bytes: i32,
@@ -67,9 +68,9 @@ pub struct Tiering {
     pub deletes_on_disable: bool,
     /// Whether the store has a copy of the local log, if the topic is not tiered.
     pub is_backed_up: bool,
-    /// -1: no limit; -2: that of both tiers.
+    /// -1 means no limit, and -2 means the same as `retention.bytes`.
     pub local_retention_bytes: i64,
-    /// -1: no limit; -2: that of both tiers.
+    /// -1 means no limit, and -2 means the same as `retention.ms`.
     pub local_retention_ms: i64,
     /// How long an expired object stays in the store.
     pub delete_delay_ms: i64,
@@ -82,7 +83,8 @@ impl Tiering {
     }
 }
 
-/// Both may be false, as in Kafka 4.1: then nothing is ever removed.
+/// The value of `cleanup.policy`. As in Kafka 4.1, both flags may be false: nothing is then
+/// removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
     pub compact: bool,
@@ -216,8 +218,9 @@ impl TopicConfig {
         let aggregation = job_in(overrides);
         let tiering = read.tiering()?;
         let mut cleanup_policy = CleanupPolicy::parse(&read.text("cleanup.policy")?);
-        // A topic cannot have both settings, but the broker's default policy may change later.
-        // Compaction would drop tombstones whose keys still have records in the store.
+        // Disable compaction on a tiered topic, which can get it from a later change of the
+        // broker's default policy. It would drop tombstones whose keys still have records in the
+        // store.
         cleanup_policy.compact &= !tiering.is_enabled;
         Ok(Self {
             aggregation: aggregation.cloned(),
@@ -326,7 +329,7 @@ fn convert(topic: &TopicDefinition, name: &str, text: &str) -> Result<ConfigValu
 struct Reader<'a> {
     overrides: &'a ConfigMap,
     layers: &'a BrokerLayers<'a>,
-    /// Takes the settings that are not valid. Without it, the first of them is an error.
+    /// Collects invalid settings, which are then skipped. If `None`, the first one is an error.
     skipped: Option<&'a RefCell<Vec<InvalidValue>>>,
 }
 
@@ -398,8 +401,8 @@ impl Reader<'_> {
     fn flush(&self) -> Result<Flush, InvalidValue> {
         let messages = self.long("flush.messages")?;
         let ms = self.long("flush.ms")?;
-        // By default neither limit is set. In Kafka this leaves durability to replication and the
-        // page cache; here it means that nobody asked for less than the full promise.
+        // By default neither limit is set. Kafka then leaves durability to replication and the page
+        // cache, but this broker syncs before it acknowledges.
         let is_default = messages == i64::MAX && ms == i64::MAX;
         Ok(if is_default || messages == 1 || ms == 0 {
             Flush::BeforeAcknowledge

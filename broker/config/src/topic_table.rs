@@ -58,7 +58,7 @@ pub fn is_job_setting(name: &str) -> bool {
     name.split('.').next() == Some(AGGREGATION)
 }
 
-/// The topic setting that says from which time the age of a record counts.
+/// The topic setting that selects the clock by which retention measures a record's age.
 pub const RETENTION_CLOCK: &str = "retention.clock";
 
 const LONG_MAX: &str = "9223372036854775807";
@@ -66,7 +66,7 @@ const LONG_MAX: &str = "9223372036854775807";
 use ConfigType::{Boolean, Double, Int, List, Long, String};
 use Validator::{Any, AtLeast, Between, BetweenOr, EachOneOf, OneOf, Only, ThrottledReplicas};
 
-/// Sorted by name.
+/// All topic settings, sorted by name.
 #[rustfmt::skip]
 pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
     topic(Definition::new(AGGREGATION, String, Some(""), Any,

@@ -1,4 +1,4 @@
-//! The group and transaction coordinators, and the runtime of such state machines.
+//! The group and transaction coordinators, and the runtime that drives their state machines.
 
 pub mod group;
 pub mod transaction;

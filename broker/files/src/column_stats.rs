@@ -1,4 +1,4 @@
-//! Counts how the cells of each column are spelled, with an example of each spelling.
+//! Counts the cells of each column by format (`Spelling`), and keeps examples of each format.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use crate::options::{DateOrder, Decimal, Options};
 use crate::rows::{Cell, Item, Rows, record_bytes, trimmed};
 use crate::time::{Form, ShortDate, TimeParser, is_time_of_day};
 
-/// The most JSON fields that get statistics. Further fields are copied unchanged.
+/// The maximum number of JSON fields with statistics. Further fields are copied unchanged.
 const COLUMNS_MAX: usize = 10_000;
 const EXAMPLE_BYTES_MAX: usize = 256;
 /// A column is no longer parsed as a time after this many failures without a success.
@@ -24,10 +24,10 @@ pub(crate) const ORDERS: [DateOrder; 3] = [DateOrder::Dmy, DateOrder::Mdy, DateO
 pub(crate) enum Spelling {
     Placeholder,
     Whole,
-    /// A number that needs a decimal point, such as `1.5` or `1,200,000`.
+    /// A number that is valid only if the point is the decimal separator: `1.5` or `1,200,000`.
     Point,
     Comma,
-    /// A number such as `1.200`.
+    /// A number such as `1.200`, whose point may be a decimal or a thousands separator.
     AmbiguousPoint,
     AmbiguousComma,
     /// An identifier such as `007`.
@@ -66,7 +66,7 @@ impl fmt::Display for Example {
 pub(crate) struct ColumnStats {
     pub rows: u64,
     pub has_bad_rows: bool,
-    /// The approximate size of the largest record, and its place.
+    /// The approximate size of the largest record, and its position in the file.
     pub largest: Option<(usize, Place)>,
     pub columns: IndexMap<String, Profile>,
 }
@@ -74,17 +74,18 @@ pub(crate) struct ColumnStats {
 /// The statistics of one column.
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
-    /// By spelling, the number of cells and the first two that differ.
+    /// Indexed by `Spelling`: the number of cells, and the first two distinct examples.
     spellings: [(u64, Vec<Example>); Spelling::Text as usize + 1],
-    /// True if the file does not give the cells their types.
+    /// True if the cells are plain text without types, as in CSV.
     pub is_untyped: bool,
-    /// The first two units that the column's numbers have.
+    /// The first two distinct units, such as `$` or `%`, of the column's numbers, with examples.
     pub units: Vec<(String, Example)>,
     /// True if the column has a whole number above 999 without a thousands separator.
     pub has_ungrouped: bool,
     /// True if the column has an ambiguous number that ends with 0.
     pub has_round_thousand: bool,
-    /// The short numbers that may be versions, by their value, with and without a trailing zero.
+    /// Examples of short decimals that may be version numbers, keyed by value: one without a
+    /// trailing zero (`2.1`) and one with it (`2.10`).
     versions: BTreeMap<u16, [Option<Example>; 2]>,
     /// For each of the [`ORDERS`], a date that does not fit it.
     pub misfits: [Option<Example>; 3],
@@ -134,7 +135,7 @@ impl ColumnStats {
     }
 }
 
-/// Finds a column, without hashing if it is where it is `expected`.
+/// The index of the column `name`. Tries the index `expected` first, to avoid hashing.
 pub(crate) fn position<T>(
     columns: &IndexMap<String, T>,
     expected: usize,

@@ -1,4 +1,4 @@
-//! Converts rows to JSON records, by the decisions of `schema`.
+//! Converts rows to JSON records, using the column types that `schema` chose.
 
 use indexmap::IndexMap;
 use streamgauge_common::value::write_json_string;
@@ -15,7 +15,7 @@ use crate::time::{Form, Moment, TimeParser};
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'r> {
     pub json: &'r str,
-    /// The event time. A row without one has that of the row before it.
+    /// The event time. A row without one inherits the previous row's.
     pub time_ms: Option<i64>,
     pub place: Place,
 }
@@ -29,18 +29,18 @@ pub(crate) enum Pass {
 
 pub(crate) struct Converter {
     pub fields: IndexMap<String, Field>,
-    /// The columns whose cells make up the last field.
+    /// The columns that are joined into the last field, the event time. Empty if none are.
     pub joined: Vec<String>,
 }
 
-/// A column in the records.
+/// One field of the output records, with the state for converting its column.
 pub(crate) struct Field {
     pub column: Column,
-    /// The name as JSON, with a colon.
+    /// The field name as a JSON string, followed by a colon.
     key: String,
     pub parser: TimeParser,
     pub is_event_time: bool,
-    /// True for a copy of a nested value, which is not written.
+    /// True for the copy of a nested event time, which is parsed but not written to the record.
     pub is_hidden: bool,
     pub repeated_hours: RepeatedHours,
     pub has_local_times: bool,
@@ -56,7 +56,7 @@ pub(crate) struct Context<'c> {
 }
 
 impl Converter {
-    /// Writes a row into `json`, and returns its event time. An error is that of a bad row.
+    /// Writes a row into `json` and returns its event time. An error describes why the row is bad.
     pub fn convert(
         &mut self,
         cells: &[(&str, Cell<'_>)],
@@ -119,7 +119,7 @@ impl Field {
         self.column.is_valid && !self.is_event_time
     }
 
-    /// Appends the member and a comma. Returns the event time, if the cell has it.
+    /// Appends the field's name, value and a comma. Returns the event time if this field holds it.
     fn append(
         &mut self,
         name: &str,
@@ -151,7 +151,8 @@ impl Field {
         Ok(time_ms.filter(|_| self.is_event_time))
     }
 
-    /// Returns `None` if the cell does not have the column's type, and otherwise its time, if any.
+    /// Appends the cell as a JSON value and returns its time, if any. The outer `None` means that
+    /// the cell does not fit the column's type.
     fn write(
         &mut self,
         cell: Cell<'_>,
@@ -249,7 +250,7 @@ impl Field {
     }
 }
 
-/// The other spellings in a column that is declared boolean.
+/// Parses the extra spellings, such as `yes` or `0`, that a column declared boolean accepts.
 fn answer(text: &str) -> Option<&'static str> {
     match &*text.to_ascii_lowercase() {
         "1" | "t" | "y" | "yes" => Some("true"),

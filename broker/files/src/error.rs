@@ -1,4 +1,4 @@
-//! Why a file cannot be read, and where.
+//! Errors in reading a file, and positions within it.
 
 use std::fmt;
 
@@ -8,10 +8,10 @@ const SHOWN_CHARS_MAX: usize = 60;
 pub enum Error {
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// The cause and the remedy.
+    /// A message for the user, with the cause and a hint for fixing it.
     #[error("{0}")]
     Invalid(String),
-    /// A visitor needs no more rows.
+    /// Returned by a row visitor to stop reading early.
     #[error("the reading was stopped")]
     Stopped,
 }
@@ -32,7 +32,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// A value of the file in a message.
+/// Quotes a value from the file for a message, truncated and without control characters.
 pub(crate) fn quoted(text: &str) -> String {
     let mut letters = text
         .chars()

@@ -15,7 +15,7 @@ const SAMPLE_BYTES: usize = 1 << 20;
 const CLOCK_WORDS: &str = "time hour clock zeit uhrzeit heure hora ora tijd tijdstip tid start";
 const ZONE_NAMES: [&str; 3] = ["timezone", "tz", "zeitzone"];
 const DURATION_WORDS: &str = "duration elapsed moving total";
-/// The words for the end of an interval and for its start, which is the event time.
+/// Pairs of words for an interval's end and start. The start is preferred as the event time.
 const BOUNDS: [(&str, &str); 7] = [
     ("end", "start"),
     ("end", "begin"),
@@ -26,7 +26,7 @@ const BOUNDS: [(&str, &str); 7] = [
     ("tot", "van"),
 ];
 
-/// The path of the event time, if the first rows have it within an object.
+/// The dotted path of the event time, if the first rows have it in a nested object.
 pub(crate) fn nested(rows: &Rows, options: &Options) -> Result<Option<String>, Error> {
     let (mut sample, mut bytes) = (Vec::new(), 0);
     let bytes_max = SAMPLE_BYTES.min(rows.input.limits.sample_bytes);
@@ -58,7 +58,8 @@ pub(crate) fn nested(rows: &Rows, options: &Options) -> Result<Option<String>, E
     Ok(path.filter(|path| path.contains('.') && !sample.iter().any(|row| row.contains_key(path))))
 }
 
-/// Ten rows that stand for the file, with each of these columns in its share of them.
+/// Builds ten synthetic rows that represent the file. Each of `columns` is filled in the same
+/// proportion of them as in the file.
 fn sample<'s>(
     stats: &ColumnStats,
     types: &IndexMap<String, Type>,
@@ -83,7 +84,7 @@ fn sample<'s>(
     }))
 }
 
-/// The columns that would be the event time if the file had no other.
+/// The columns that would each be chosen as the event time if considered alone.
 pub(crate) fn candidates<'s>(
     stats: &'s ColumnStats,
     types: &'s IndexMap<String, Type>,
@@ -94,7 +95,7 @@ pub(crate) fn candidates<'s>(
         .map(|(name, _)| name)
 }
 
-/// No column, one, or a date with its time of day and perhaps its zone.
+/// Chooses the event time columns: none, one, or a date with a time of day and possibly a zone.
 pub(crate) fn choose(stats: &ColumnStats, types: &IndexMap<String, Type>) -> Vec<String> {
     let best = best_field(&sample(stats, types, stats.columns.iter()));
     let Some(best) = stats
@@ -124,7 +125,8 @@ pub(crate) fn choose(stats: &ColumnStats, types: &IndexMap<String, Type>) -> Vec
         .collect()
 }
 
-/// The column that completes a date: the nearest after it, or else any.
+/// Finds the time-of-day column for the `date` column: the nearest after it, or else an earlier
+/// one.
 fn time_of_day<'s>(stats: &'s ColumnStats, date: &str) -> Option<&'s String> {
     let (at, ..) = stats
         .columns
@@ -143,7 +145,7 @@ fn time_of_day<'s>(stats: &'s ColumnStats, date: &str) -> Option<&'s String> {
     found.map(|(name, _)| name)
 }
 
-/// The warning for a chosen date whose time of day may be in a column that was not recognized.
+/// Returns a warning if the event time is a bare date and the next column may hold its time of day.
 pub(crate) fn on_unused_clock(stats: &ColumnStats, decided: &Conventions) -> Option<String> {
     let [date] = &decided.time[..] else {
         return None;
@@ -167,7 +169,7 @@ fn is_date(profile: &Profile) -> bool {
     profile.count(&[Spelling::LocalTime, Spelling::Instant]) == 0
 }
 
-/// The path of the proposed field, without quotes.
+/// The path, without quotes, of the field that ranks best as the event time of `sample`.
 fn best_field(sample: &[Map<String, Value>]) -> Option<String> {
     let rows = sample.iter().map(|row| Row {
         json: serde_json::to_string(row).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! The flags of an import, for the command and the web UI, and the columns that flags name.
+//! The import flags, shared by the command and the web UI, and checks of the columns they name.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ pub struct ImportOptions {
 impl ImportOptions {
     pub fn of_upload(arguments: Vec<String>) -> Result<ImportOptions, Error> {
         let options = ImportOptions::parse(arguments)?;
-        // A match takes memory and time by the product of the pattern's size and its groups.
+        // Limit the pattern's size and groups: a match's memory and time grow with their product.
         let is_too_large = options.reading.pattern.as_ref().is_some_and(|it| {
             it.captures_len() > 1 + UPLOAD_GROUPS_MAX
                 || RegexBuilder::new(it.as_str())
@@ -73,7 +73,7 @@ impl ImportOptions {
         }
     }
 
-    /// Each file must have the column of `--key`.
+    /// Checks that every file has the `--key` column, and that the `--type` columns exist.
     pub fn check_columns(&self, files: &[&Report]) -> Result<(), Error> {
         if let Some(key) = &self.key {
             files
@@ -85,7 +85,7 @@ impl ImportOptions {
 }
 
 impl Options {
-    /// Some file must have each column of `--type`.
+    /// Checks that each column named by `--type` exists in at least one file.
     pub fn check_columns(&self, files: &[&Report]) -> Result<(), Error> {
         self.types
             .iter()

@@ -1,4 +1,4 @@
-//! The bytes and the lines of a file, decompressed and in UTF-8, as often as they are needed.
+//! Reads a file repeatedly as bytes or lines, decompressed and converted to UTF-8.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -18,11 +18,11 @@ use crate::limits::{Limits, not_uploadable};
 const BUFFER_BYTES: usize = 128 << 10;
 const HEAD_BYTES: u64 = 64 << 10;
 
-/// Receives the position of the current pass, and the size of the file.
+/// A progress callback, called with the byte position of the current pass and the file's size.
 pub type Progress = Box<dyn Fn(u64, u64) + Send + Sync>;
 
-/// A file up to the size that it had when it was opened, so that a growing log reads alike in each
-/// pass.
+/// A file, read only up to its size when it was opened, so that every pass over a growing log reads
+/// the same data.
 pub struct Input {
     content: Content,
     pub(crate) limits: Limits,
@@ -39,9 +39,9 @@ enum Content {
 }
 
 impl Input {
-    /// A file that a broker has received, and must validate within `time_max`.
+    /// Wraps a file that was uploaded to a broker. Its validation must finish within `time_max`.
     pub fn of_upload(name: &str, bytes: Bytes, time_max: Duration) -> Result<Input, Error> {
-        // These decoders allocate as much as the file tells them to.
+        // Reject these formats, because the file controls how much memory their decoders allocate.
         if detect_codec(&bytes).is_some() || detect_container(&bytes).is_some() {
             return Err(not_uploadable("is compressed, Parquet or Avro"));
         }
@@ -55,7 +55,7 @@ impl Input {
         })
     }
 
-    /// `-` is stdin. A pipe is copied to a scratch file.
+    /// Opens a file, or stdin if `path` is `-`. A pipe is first copied to a temporary file.
     pub fn open(path: &Path, progress: Progress) -> io::Result<Input> {
         let file = match path.as_os_str() == "-" {
             true => spooled(io::stdin().lock())?,
@@ -92,7 +92,7 @@ impl Input {
         })
     }
 
-    /// The decompressed bytes, for random access.
+    /// Returns a file with the decompressed content, for random access.
     pub(crate) fn seekable(&self) -> io::Result<File> {
         match (&self.content, detect_codec(self.raw().fill_buf()?)) {
             (Content::Upload(_), _) => Err(io::Error::other("an upload must be text")),
@@ -106,14 +106,14 @@ impl Input {
         (self.progress)((self.size as f64 * share) as u64, self.size);
     }
 
-    /// Invalid UTF-8 passes unchanged, so that its line can be named.
+    /// Opens the content as UTF-8. Invalid UTF-8 passes through, so that errors can name its line.
     pub(crate) fn text(&self, encoding: &'static Encoding) -> io::Result<Box<dyn BufRead + '_>> {
         Ok(buffered(text::reader(self.bytes()?, encoding)))
     }
 
     pub(crate) fn lines(&self, encoding: &'static Encoding) -> io::Result<Lines<'_>> {
         let head = head(self.text(encoding)?)?;
-        // A spreadsheet that ends its rows with CR has LF within cells.
+        // Pick the more frequent terminator: a file with CR line ends may have LF within cells.
         let count = |end: u8| memchr::memchr_iter(end, &head).count();
         let pairs = memchr::memmem::find_iter(&head, b"\r\n").count();
         let ends_with_return = pairs == 0 && count(b'\r') > count(b'\n');
@@ -133,7 +133,8 @@ impl Input {
 pub struct Fingerprint(pub u64, pub u32);
 
 impl Fingerprint {
-    /// Those of the beginnings of these ascending sizes, and last that of the whole.
+    /// The fingerprints of the input's prefixes of these ascending `sizes`, then of the whole
+    /// input.
     pub(crate) fn all(mut input: impl BufRead, sizes: &[u64]) -> io::Result<Vec<Fingerprint>> {
         let (mut crc, mut size, mut all) = (crc32fast::Hasher::new(), 0, Vec::new());
         for end in sizes.iter().copied().chain([u64::MAX]) {
@@ -202,7 +203,7 @@ pub(crate) struct Lines<'i> {
 }
 
 impl Lines<'_> {
-    /// The next line's number, and its text unless it is invalid in the encoding.
+    /// Returns the next line's number and text. The text is `None` if its encoding is invalid.
     pub fn next(&mut self) -> Result<Option<(u64, Option<&str>)>, Error> {
         self.line.clear();
         self.number += 1;
@@ -214,7 +215,7 @@ impl Lines<'_> {
         self.limits.check_row(self.number, self.line.len())?;
         let text = str::from_utf8(&self.line).ok();
         let text = text.filter(|it| !self.is_converted || !it.contains('\u{fffd}'));
-        // Files that were joined with `cat` keep their byte order marks. DOS ends a file with 1A.
+        // Strip byte order marks, which `cat` leaves in mid-file, and DOS's end-of-file byte 0x1A.
         let text = text.map(|it| {
             it.trim_start_matches('\u{feff}')
                 .trim_end_matches(['\r', '\n', '\x1a'])

@@ -1,7 +1,7 @@
 //! Reads a file as JSON records with event times, for `import` and for queries of files.
 //!
-//! Every decision is made from the whole file, before the first record. A file is therefore read
-//! several times, in memory that does not grow with it:
+//! The schema is inferred from the whole file before the first record is produced. A file is
+//! therefore read in several passes, with memory that does not grow with its size:
 //!
 //! 1. `input` finds the encoding, and `rows` the format, the delimiter and the header.
 //! 2. `column_stats` counts the spellings in each column. Once all files of a command are scanned

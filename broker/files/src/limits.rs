@@ -1,19 +1,19 @@
-//! The limits on a file. Those on an upload protect the broker that reads it.
+//! The size and time limits for reading a file. Uploads have tighter ones, to protect the broker.
 
 use std::time::{Duration, Instant};
 
 use crate::error::Error;
 
-/// The most memory that the reading of an upload takes.
+/// The maximum memory used for reading one upload.
 pub const UPLOAD_MEMORY_BYTES: usize = 32 << 20;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub row_bytes: usize,
-    /// The size of the lines from which the format is detected.
+    /// The size of the sample from which the format is detected.
     pub sample_bytes: usize,
     pub columns: usize,
-    /// The size of all records, in which each row repeats the names.
+    /// The limit on the total size of the JSON records, each of which repeats the column names.
     pub records_bytes: usize,
     /// The time by which the file must be validated.
     pub deadline: Option<Instant>,

@@ -1,15 +1,15 @@
-//! Numbers as people and spreadsheets spell them, such as `-1.200,50 €` and `($35.20)`.
+//! Parses numbers as people and spreadsheets format them, such as `-1.200,50 €` and `($35.20)`.
 
 use crate::options::Decimal;
 
-/// Longer units come before their prefixes.
+/// Currency and percent signs. The first match wins, so a unit must precede any prefix of it.
 const UNITS: [&str; 39] = [
     "US$", "R$", "A$", "C$", "$", "€", "£", "¥", "￥", "₹", "₩", "₽", "₺", "₪", "%", "zł", "Kč",
     "kr", "USD", "EUR", "GBP", "CHF", "JPY", "CNY", "CAD", "AUD", "NZD", "INR", "BRL", "MXN",
     "SEK", "NOK", "DKK", "PLN", "CZK", "HUF", "ZAR", "SGD", "HKD",
 ];
 const GROUPING: [char; 6] = [' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’'];
-/// A longer whole number is an identifier.
+/// A whole number with more digits than this is treated as an identifier.
 const WHOLE_DIGITS_MAX: usize = 19;
 const PHONE_DIGITS_MIN: usize = 8;
 
@@ -44,7 +44,7 @@ impl<'c> Number<'c> {
 
     fn split_affixes(cell: &'c str) -> Option<Number<'c>> {
         let bytes = cell.as_bytes();
-        // Most texts end here. No unit begins with these.
+        // Fast path that rejects most text: no unit begins with one of these characters.
         if matches!(bytes, [b'a'..=b'j' | b'l'..=b'y' | b'/', ..]) {
             return None;
         }
@@ -129,7 +129,7 @@ impl<'c> Number<'c> {
             && !first.starts_with('0')
             && last.len() == 3
             && are_digits(last)
-            // India groups by hundreds above the first thousand.
+            // Also allow the two-digit groups of Indian notation, as in `12,34,567`.
             && groups.all(|it| are_digits(it) && (it.len() == 3 || it.len() == 2 && separator == ','));
         is_grouped.then_some((whole, fraction))
     }

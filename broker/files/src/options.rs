@@ -81,7 +81,8 @@ impl Options {
         found.map(|(_, it)| *it)
     }
 
-    /// False only if the statement does not name the column.
+    /// Whether the query may read `column`. False only if the statement in `read_by` does not name
+    /// it.
     pub(crate) fn is_read(&self, column: &str) -> bool {
         let Some(statement) = &self.read_by else {
             return true;
@@ -150,7 +151,8 @@ pub enum Totals {
     Skip,
 }
 
-/// The decisions that a topic's next file inherits. `import` stores them in a record header.
+/// The inferred settings that a topic's next file inherits. `import` stores them in a record
+/// header.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Conventions {
@@ -164,8 +166,8 @@ pub struct Conventions {
     pub time: Vec<String>,
     pub time_format: Option<String>,
     pub time_zone: Option<String>,
-    /// The columns whose type is imposed on JSON, Parquet and Avro too. Releases that did not
-    /// store this list imposed all types.
+    /// The columns whose type also overrides the types in JSON, Parquet and Avro files. `None` if
+    /// stored by an earlier release, which overrode the types of all columns.
     pub imposed: Option<Vec<String>>,
 }
 
@@ -175,7 +177,7 @@ impl Conventions {
     }
 }
 
-/// The spelling of a flag's value.
+/// The name of an enum value as it is written on the command line.
 pub(crate) fn name_of(value: impl ValueEnum) -> String {
     let value = value.to_possible_value();
     value.map_or(String::new(), |it| it.get_name().to_owned())

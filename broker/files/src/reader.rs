@@ -1,4 +1,4 @@
-//! Validates one file, reports the decisions on it, and reads its records.
+//! Validates one file, reports what was inferred about it, and reads its records.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,7 +17,7 @@ use crate::time::DAY_MS;
 
 const BAD_ROWS_SHOWN_MAX: usize = 20;
 const RECORDS_SHOWN_MAX: usize = 5;
-/// Times without a year step back by at least this much when a new year begins.
+/// In times without a year, a backward jump of at least this much indicates a new year.
 const NEW_YEAR_STEP_MS: i64 = 180 * DAY_MS;
 
 /// A file whose rows have all been validated.
@@ -28,21 +28,21 @@ pub struct Reader {
     pub report: Report,
 }
 
-/// The decisions on a file. The texts quote the file, so they may hold any character.
+/// A report on how a file is read. Its strings quote the file, so they may hold any character.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// The number of rows, the format, and the lines that are no rows.
+    /// A summary of the row count, the format and the skipped lines.
     pub summary: String,
     /// The name, the type and the remarks of each column.
     pub columns: Vec<[String; 3]>,
-    /// A sentence on the event time.
+    /// A sentence that describes the event time.
     pub event_time: String,
     /// True if the event times have neither an offset nor a zone.
     pub assumes_utc: bool,
     pub warnings: Vec<String>,
     pub rows: u64,
     pub period_ms: Option<RangeInclusive<i64>>,
-    /// The approximate size of the largest record, and its place.
+    /// The approximate size of the largest record, and its position in the file.
     pub largest: Option<(usize, Place)>,
 }
 
@@ -54,7 +54,8 @@ impl Reader {
         converter: Converter,
         warnings: Vec<String>,
     ) -> Result<Reader, Error> {
-        // Otherwise the scan has the largest row, and only cells that may fail are left to read.
+        // If rows may be dropped, validation reads all cells to find the largest record. Otherwise
+        // the scan has found it, and validation reads only the cells whose conversion may fail.
         let may_drop_rows = stats.has_bad_rows || options.skip_bad_rows;
         let report = Report {
             warnings,
@@ -73,18 +74,18 @@ impl Reader {
         Ok(reader)
     }
 
-    /// The fingerprints of the content's beginnings of these ascending sizes, and last that of the
-    /// whole. A file has the same ones after it has been compressed.
+    /// The fingerprints of the content's prefixes of these ascending `sizes`, then of the whole
+    /// content. They cover the decompressed bytes, so compressing a file does not change them.
     pub fn fingerprints(&self, sizes: &[u64]) -> Result<Vec<Fingerprint>, Error> {
         Ok(Fingerprint::all(self.rows.input.bytes()?, sizes)?)
     }
 
-    /// The same for the bytes on disk.
+    /// Like `fingerprints`, but for the bytes on disk, without decompression.
     pub fn raw_fingerprints(&self, sizes: &[u64]) -> Result<Vec<Fingerprint>, Error> {
         Ok(Fingerprint::all(self.rows.input.raw(), sizes)?)
     }
 
-    /// The number of records that the file had at this size on disk.
+    /// Counts the records in the first `size` bytes of the file on disk.
     pub fn records_within(&mut self, size: u64) -> Result<u64, Error> {
         let (whole, mut count) = (self.rows.input.size, 0);
         self.rows.input.size = size.min(whole);
@@ -112,7 +113,8 @@ impl Reader {
         Ok(records)
     }
 
-    /// Visits the records in the order of the file. [`Error::Stopped`] ends that without an error.
+    /// Calls `visit` for each record in file order. It may return [`Error::Stopped`] to stop early
+    /// without an error.
     pub fn read(
         &mut self,
         mut visit: impl FnMut(Record<'_>) -> Result<(), Error>,

@@ -1,7 +1,8 @@
 //! Resolves the local times that occur twice when the clocks go back, by the order of the rows.
 //!
-//! A run of rows within the repeated hour is split where its times step back. Hourly rows have no
-//! such step, and a run is split in the middle if it has twice the rows of the hour before it.
+//! A run of consecutive rows within the repeated hour is split where its times jump back: the rows
+//! after the jump get the later instant. Hourly data has no such jump, so its run is split in the
+//! middle if it has twice as many rows as the preceding hour.
 
 use std::ops::Range;
 
@@ -11,23 +12,24 @@ use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 use crate::error::Place;
 
-/// Rows of further runs count as unresolved.
+/// The maximum number of runs tracked. Rows of further runs count as unresolved.
 const RUNS_MAX: usize = 100_000;
 const HOUR_MS: i64 = 3_600_000;
 
-/// The state of one column.
+/// Tracks the local times of one column, to resolve those in a repeated hour.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RepeatedHours {
     runs: Vec<Run>,
-    /// The rows that have the later instant, in order. Known after [`RepeatedHours::resolve`].
+    /// The sorted ranges of rows that get the later instant. Set by [`RepeatedHours::resolve`].
     later: Vec<Range<u64>>,
     last_ms: Option<i64>,
-    /// The number of rows in a row with that time.
+    /// The number of consecutive rows with the time `last_ms`.
     repeats: u64,
     is_in_run: bool,
-    /// The steps to an earlier time, and to a later one.
+    /// How often the time went backwards (index 0) and forwards (index 1) from row to row.
     steps: [u64; 2],
-    /// The first short step in each direction at a time when clocks usually go back.
+    /// For times without a zone: the first backward and forward step of under an hour at a time
+    /// when summer time usually ends.
     suspects: [Option<Place>; 2],
     overflow: Option<Place>,
 }
@@ -37,8 +39,8 @@ struct Run {
     rows: Range<u64>,
     place: Place,
     repeats_before: u64,
-    /// For each direction, the number of steps, and the row after the last unless that was so
-    /// short that disorder explains it.
+    /// For backward and forward steps: their count, and the row after the last one. That row is
+    /// `None` if the step was short enough to be explained by out-of-order rows.
     steps: [(u64, Option<u64>); 2],
 }
 
@@ -81,7 +83,8 @@ impl RepeatedHours {
         self.is_in_run = is_repeated;
     }
 
-    /// Call this after the last row. Returns a warning if some times remain ambiguous.
+    /// Splits the runs, after the last row has been added. Returns a warning if times remain
+    /// ambiguous.
     pub fn resolve(&mut self) -> Option<String> {
         let is_descending = self.steps[0] > self.steps[1];
         let (back, forward) = (usize::from(is_descending), usize::from(!is_descending));
@@ -126,7 +129,8 @@ impl RepeatedHours {
     }
 }
 
-/// The first and the last instant of a local time. A skipped time has the offset of before.
+/// The earlier and the later instant of a local time, which differ only in a repeated hour. A time
+/// that the clocks skipped uses the offset from before the change.
 fn instants(local_ms: i64, zone: Option<&TimeZone>) -> [i64; 2] {
     let offset = zone.and_then(|zone| Some(zone.to_ambiguous_timestamp(civil(local_ms)?).offset()));
     let offsets = match offset {

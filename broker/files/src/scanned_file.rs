@@ -23,7 +23,7 @@ const NO_TIME: &str = "none";
 pub struct ScannedFile {
     rows: Rows,
     stats: ColumnStats,
-    /// The options as the user gave them, without those inherited from the topic.
+    /// The options as the user gave them, before any are inherited from the topic.
     flags: Options,
 }
 
@@ -41,7 +41,7 @@ impl ScannedFile {
         }
         rows.nested = event_time::nested(&rows, &options)?;
         if options.keeps_texts {
-            // A field that the first rows lack may be in later ones.
+            // Read all rows if the query names its columns: one may appear only in later rows.
             let rows_max = options.needs.records.filter(|_| options.read_by.is_none());
             rows.spool(&options, &|_| true, rows_max)?;
         }
@@ -87,7 +87,7 @@ impl ScannedFile {
     /// rows.
     pub fn decide(mut self, topic: &mut Conventions) -> Result<Reader, Error> {
         let mut options = inherit(&self.flags, topic);
-        // An earlier file of the command may have chosen the event time since the scan.
+        // Rescan if necessary: since the scan, an earlier file may have chosen the event time.
         if !options.time.is_empty() && !options.keeps_texts {
             let nested = event_time::nested(&self.rows, &options)?;
             if nested != self.rows.nested {
@@ -128,7 +128,7 @@ impl ScannedFile {
         Ok(reader)
     }
 
-    /// See [`Inference::candidates`].
+    /// The column types and warnings from [`Inference::candidates`], without changing `topic`.
     fn candidates(&self, topic: &Conventions) -> (IndexMap<String, Type>, Vec<String>) {
         let (mut topic, mut warnings) = (topic.clone(), Vec::new());
         let options = inherit(&self.flags, &mut topic);
@@ -154,8 +154,8 @@ impl ScannedFile {
     }
 }
 
-/// Scans only the columns that a query names. `None` if others are needed too: for the event time,
-/// to settle a spelling, or to suggest a name.
+/// Scans only the columns that a query names. Returns `None` if other columns are needed too: for
+/// the event time, to resolve an ambiguous format, or to suggest a column name.
 fn stats_of_needed(rows: &mut Rows, options: &Options) -> Result<Option<ColumnStats>, Error> {
     let fields = options.needs.fields.as_ref();
     let has_flags = !options.time.is_empty() || !options.types.is_empty();
@@ -185,7 +185,7 @@ fn parser(rows: &Rows, options: &Options, pattern: Option<&str>) -> Result<TimeP
     TimeParser::new(pattern, options.time_zone.as_deref(), rows.reference_ms)
 }
 
-/// Completes the options with those stored for the topic, and stores the result there.
+/// Fills in missing options from the topic's conventions, and updates those with the result.
 fn inherit(options: &Options, topic: &mut Conventions) -> Options {
     if !options.time.is_empty() {
         (topic.time, topic.time_format) = (options.time.clone(), options.time_format.clone());

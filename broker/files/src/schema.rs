@@ -1,10 +1,11 @@
-//! Decides the type and the spelling of each column from its statistics.
+//! Infers each column's type and its number or date format from the column statistics.
 //!
-//! A flag goes first, then the topic's type. A spelling that the column leaves open comes from the
-//! other columns, and then from the topic. A spelling that remains open is an error that names its
-//! flag, since a guess would change values. A type that remains open is text.
+//! A flag takes precedence, then the topic's type. A format that is ambiguous within a column is
+//! taken from the other columns, then from the topic. If it is still ambiguous, the error names the
+//! flag to set, since a guess could change values. An ambiguous type becomes text.
 //!
-//! A file with types of its own keeps its values, except for the event time.
+//! The values of a typed file, such as JSON or Parquet, are not converted, except for the event
+//! time.
 
 use indexmap::IndexMap;
 use streamgauge_batch::adhoc::table::{has_word, names_code};
@@ -29,7 +30,7 @@ const NUMBERS: &[Spelling] = &[
 const AMBIGUOUS: &[Spelling] = &[AmbiguousPoint, AmbiguousComma];
 const TIMES: &[Spelling] = &[Instant, LocalTime, Date];
 const BOOLEANS: &[Spelling] = &[Boolean, JsonBoolean];
-/// Columns with these words may mix numbers and texts.
+/// Words in a column's name that mark it as an identifier, which may mix numbers and text.
 const IDENTIFIERS: &str = "id no nr code sku ref reference key name ticket";
 const DATE_WORDS: &str = "date day time datetime timestamp datum dt";
 const PROBLEMS_SHOWN_MAX: usize = 20;
@@ -59,7 +60,7 @@ pub(crate) struct Column {
 }
 
 impl Column {
-    /// A column whose cells are copied.
+    /// A column without remarks whose cells always convert.
     fn plain(conversion: Conversion, kind: Option<Type>) -> Column {
         Column {
             conversion,
@@ -107,8 +108,8 @@ impl Inference<'_> {
         }
     }
 
-    /// The types from which the event time is chosen: those that the columns would get as the
-    /// event time. The warnings are for the times that cannot be read without a flag.
+    /// Returns the type that each column would get as the event time, for choosing among them.
+    /// Replaces `warnings` with those for time columns that cannot be read without a flag.
     pub fn candidates(mut self) -> IndexMap<String, Type> {
         let (mut types, mut unreadable) = (IndexMap::new(), Vec::new());
         for (name, profile) in &self.stats.columns {
@@ -132,7 +133,8 @@ impl Inference<'_> {
         types
     }
 
-    /// True if the column has types of its own, and nothing overrides them.
+    /// Whether the column's values stay unconverted: they are typed, and nothing overrides the
+    /// type.
     fn is_kept(&self, name: &str, profile: &Profile) -> bool {
         !profile.is_untyped
             && self.options.type_of(name).is_none()
@@ -242,7 +244,7 @@ impl Inference<'_> {
     fn infer(&mut self, name: &str, profile: &Profile, remarks: &mut Vec<String>) -> Option<Type> {
         let values = profile.values();
         let are_all = |spellings| profile.count(spellings) == values;
-        // One text beside numbers, however frequent, may stand for a missing value.
+        // Also true if all other cells have one and the same text, which may mean a missing value.
         let are_most = |spellings| {
             let count = profile.count(spellings);
             count * 2 > values || count > 0 && profile.examples_except(spellings).count() == 1
@@ -305,7 +307,7 @@ impl Inference<'_> {
         Type::Text
     }
 
-    /// A file that has types keeps them, with a warning where they would mislead a query.
+    /// The type of a column of typed values, or `None` if mixed. Warns if it could mislead a query.
     fn of_json(&mut self, name: &str, profile: &Profile) -> Option<Type> {
         let (values, column) = (profile.values(), quoted(name));
         let (kind, own): (_, &[Spelling]) = match [JsonNumber, JsonBoolean]
@@ -397,7 +399,8 @@ impl Inference<'_> {
                 let of_file = unanimous(numbers.filter_map(proven_decimal));
                 let usual =
                     (!self.has_semicolons && !has(AmbiguousComma)).then_some(Decimal::Point);
-                // A writer that pads 1.2 to 1.200 would pad 950 too.
+                // Do not read `1.200` as a decimal if the column also has whole numbers: a writer
+                // that pads 1.2 to 1.200 would write 950 as 950.000.
                 let is_plausible = |it: &Decimal| {
                     !(has(with_fraction(*it)) && has(Whole) && profile.has_round_thousand)
                 };
@@ -447,7 +450,8 @@ impl Inference<'_> {
             .columns
             .values()
             .filter(|it| it.short_date.is_some() && it.count(TIMES) == it.values());
-        // A named month or a dot leaves one order, and says nothing about other columns.
+        // Consult only columns with the same date shape. A month name or a dot implies one order,
+        // which is no evidence for other shapes.
         let proofs = dates.filter(|it| {
             it.short_date
                 .as_ref()
@@ -503,7 +507,7 @@ fn has_times(name: &str, profile: &Profile) -> bool {
     (1..=profile.count(TIMES)).contains(&profile.values()) && !may_be_no_dates(name, profile)
 }
 
-/// A version such as `10.11.12`, or a code such as `20-11-45`, reads as a date too.
+/// Whether apparent dates may really be versions such as `10.11.12` or codes such as `20-11-45`.
 fn may_be_no_dates(name: &str, profile: &Profile) -> bool {
     let is_short = profile.count(&[Date]) > 0
         && profile
@@ -514,14 +518,15 @@ fn may_be_no_dates(name: &str, profile: &Profile) -> bool {
             || profile.count(&[Date]) > 0 && has_word(name, "version firmware build os code"))
 }
 
-/// The decimal separator and the date order on which the columns that show one agree.
+/// The decimal separator and the date order, each if all unambiguous columns agree on it.
 pub(crate) fn proven_spellings<'p>(
     profiles: impl Iterator<Item = &'p Profile> + Clone,
 ) -> (Option<Decimal>, Option<DateOrder>) {
     let numbers = profiles
         .clone()
         .filter(|it| it.is_untyped && it.count(NUMBERS) == it.values());
-    // A named month or a dot leaves one order, and says nothing about other columns.
+    // Consult only dates with `/` or `-`. A month name or a dot implies one order, which is no
+    // evidence for other columns.
     let is_open = |date: &Example| shape(&date.text).all(|it| "/-".contains(it));
     let dates = profiles
         .filter(|it| it.short_date.as_ref().is_some_and(is_open) && it.count(TIMES) == it.values());
@@ -531,12 +536,12 @@ pub(crate) fn proven_spellings<'p>(
     )
 }
 
-/// The first two signs of a date, other than digits.
+/// The first two non-digit characters of a date, which identify its format.
 fn shape(date: &str) -> impl Iterator<Item = char> {
     date.chars().filter(|it| !it.is_ascii_digit()).take(2)
 }
 
-/// The ambiguous numbers that have a fraction with this decimal separator.
+/// The ambiguous spelling whose numbers have a fraction if `decimal` is the separator.
 fn with_fraction(decimal: Decimal) -> Spelling {
     match decimal {
         Decimal::Point => AmbiguousPoint,
@@ -544,7 +549,7 @@ fn with_fraction(decimal: Decimal) -> Spelling {
     }
 }
 
-/// The separator that a column shows by itself.
+/// The decimal separator, if the column's own values determine it.
 fn proven_decimal(profile: &Profile) -> Option<Decimal> {
     match [Point, Comma, AmbiguousPoint, AmbiguousComma].map(|it| profile.count(&[it]) > 0) {
         [true, false, ..] => Some(Decimal::Point),

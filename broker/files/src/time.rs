@@ -1,4 +1,4 @@
-//! Dates and times in cells. The aggregator reads them, once their parts are in the order of ISO.
+//! Parses dates and times in cells, by reordering them as in ISO 8601 for the aggregator's parser.
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use streamgauge_common::value::Value;
@@ -21,7 +21,7 @@ pub(crate) enum Form {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
-    /// Since the epoch. A date or a local time counts as UTC.
+    /// Milliseconds since the epoch. A date or a local time is treated as UTC.
     pub ms: i64,
     pub form: Form,
 }
@@ -29,13 +29,13 @@ pub(crate) struct Moment {
 #[derive(Clone, Debug)]
 pub(crate) struct TimeParser {
     in_utc: TimeReading,
-    /// A text that means the same in another zone has its own offset.
+    /// Parses in UTC+1. If the result equals that of `in_utc`, the text has its own offset.
     elsewhere: TimeReading,
-    /// Knows abbreviations such as CST.
+    /// Parses in the user's zone, which resolves abbreviations such as CST.
     in_zone: TimeReading,
     has_pattern: bool,
     pub zone: Option<TimeZone>,
-    /// Supplies a missing year.
+    /// The reference time from which times without a year get their year.
     reference_ms: i64,
 }
 
@@ -73,12 +73,12 @@ impl TimeParser {
             None => None,
         };
         let text = iso.as_deref().unwrap_or(text);
-        // The last day of 9999 stands for "no end", and is past jiff's range.
+        // Parse 9999 as 9998 plus a year: its last day means "no end", and is beyond jiff's range.
         if let Some(rest) = text.strip_prefix("9999-") {
             return Some(self.parse_usual(&format!("9998-{rest}"))?.after_days(365));
         }
         self.parse_usual(text).or_else(|| {
-            // Meters end a day with 24:00.
+            // Accept 24:00, which meters write for the end of a day, as the next day's 00:00.
             let (date, rest) = text.split_once("24:00")?;
             date.ends_with([' ', 'T']).then_some(())?;
             let moment = self.parse_usual(&format!("{date}00:00{rest}"))?;
@@ -156,7 +156,7 @@ fn leading_digits(text: &str) -> usize {
 pub(crate) struct ShortDate<'t> {
     parts: [&'t str; 3],
     separator: char,
-    /// The time of day.
+    /// The text after the date, such as a time of day.
     rest: &'t str,
 }
 
@@ -172,7 +172,7 @@ impl<'t> ShortDate<'t> {
         let is_date = match (third.len(), separator) {
             (4, _) => !is_named && separator != ' ',
             (2, ' ') => is_named && !rest.starts_with(':'),
-            // `1.2.26` is a version.
+            // Reject `1.2.26`, which is more likely a version number.
             (2, '.') => first.len() + second.len() >= 4 || rest.contains(':'),
             (length, _) => length == 2,
         };
@@ -183,7 +183,7 @@ impl<'t> ShortDate<'t> {
         })
     }
 
-    /// False if hardly anybody writes this order with such a separator.
+    /// Whether dates are commonly written in this `order` with this date's separator.
     pub fn is_usual(&self, order: DateOrder) -> bool {
         match order {
             DateOrder::Dmy => true,

@@ -1,4 +1,4 @@
-//! Jobs in YAML: validated, explained, exported and run.
+//! Fuzzes YAML job definitions by validating, explaining, exporting and running them.
 
 #![no_main]
 

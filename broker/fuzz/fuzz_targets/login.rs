@@ -1,4 +1,4 @@
-//! The parsers of SASL messages, tokens, certificates and security settings.
+//! Fuzzes the parsers of SASL messages, tokens, certificates and security settings.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! The PromQL parser.
+//! Fuzzes the PromQL parser.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! The decoders of all record formats, and the parsers of Avro and Protobuf schemas.
+//! Fuzzes the decoders of all record formats, and the parsers of Avro and Protobuf schemas.
 
 #![no_main]
 

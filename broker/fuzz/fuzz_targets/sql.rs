@@ -1,4 +1,4 @@
-//! Jobs in SQL: validated, explained, exported and run.
+//! Fuzzes SQL job definitions by validating, explaining, exporting and running them.
 
 #![no_main]
 

@@ -13,28 +13,28 @@ use crate::Error;
 
 /// The size at which a batch is closed, unless `max.message.bytes` is lower.
 const BATCH_BYTES: usize = 256 << 10;
-/// The most bytes that a record takes besides its key and value.
+/// The maximum encoded size of a record, excluding its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 32;
-/// The most bytes that the two lengths of a header take.
+/// The maximum encoded size of a header's key length and value length.
 const HEADER_OVERHEAD_BYTES: usize = 10;
 
-/// The topic that a body is for.
+/// The topic to which a request body's records are written.
 #[derive(Debug, Clone)]
 pub struct Destination {
     pub partition_count: i32,
     /// The partition of all records that have no key, so that they stay in order.
     pub partition: i32,
-    /// Whether `partition` is for records with a key as well.
+    /// True if all records go to `partition`, even those with a key.
     pub is_partition_fixed: bool,
     pub rules: ValidationRules,
     pub now_ms: i64,
 }
 
-/// The records of a body.
+/// The record batches made from one request body.
 #[derive(Debug, Default)]
 pub struct Batches {
     pub by_partition: BTreeMap<i32, Vec<Batch>>,
-    /// The partition of each record, in the order of the body. Only REST Proxy requests have it.
+    /// The partition of each record, in body order. Filled only for REST Proxy requests.
     pub order: Vec<i32>,
     pub bytes: usize,
 }
@@ -66,7 +66,7 @@ impl Record<'_> {
 
 pub(crate) struct Batcher<'a> {
     destination: &'a Destination,
-    /// The headers of each record, and an upper bound on their size.
+    /// The headers added to every record. `header_bytes` is an upper bound on their size.
     headers: &'a [Header<'a>],
     header_bytes: usize,
     open: BTreeMap<i32, BatchBuilder>,
@@ -114,13 +114,13 @@ impl<'a> Batcher<'a> {
         self.destination.rules.compacted
     }
 
-    /// Counts a rejected record towards the limit of all batches, which thus also bounds the work
-    /// that a request can cause without storing anything.
+    /// Counts a rejected record towards `bytes_max`, so that this limit also bounds the work of a
+    /// request that stores nothing.
     pub fn count_discarded(&mut self, bytes: usize) -> Result<(), Error> {
         self.count_memory(bytes.min(self.destination.rules.batch_bytes_max))
     }
 
-    /// Counts memory that a conversion is about to take besides its batches.
+    /// Counts towards `bytes_max` the memory that a conversion will use besides its batches.
     pub fn count_memory(&mut self, bytes: usize) -> Result<(), Error> {
         self.bytes += bytes;
         self.check_size(0)
@@ -140,7 +140,7 @@ impl<'a> Batcher<'a> {
         }
     }
 
-    /// Adds a record. The caller puts its position in front of an error. After
+    /// Adds a record. The caller prefixes an error with the record's position. After
     /// [`Error::TooLarge`], the batches are intact and further records can be added.
     pub fn push(&mut self, record: &Record<'_>) -> Result<(), Error> {
         let Destination { rules, now_ms, .. } = self.destination;
@@ -179,11 +179,12 @@ impl<'a> Batcher<'a> {
         );
         let size = batch.size_in_bytes();
         if size > rules.batch_bytes_max {
-            // A record that does not fit was given a batch of its own above.
+            // Drop the batch. It holds only this record, since the previous one was closed above.
             self.open.remove(&partition);
             return Err(too_large(rules.batch_bytes_max));
         }
-        // Compression can enlarge a record, and only this one must fail if it then does not fit.
+        // Close a large record's batch at once. Compression can enlarge it beyond the limit, and
+        // then only this record must fail.
         if rules.compression.is_some()
             && batch.records_count() == 1
             && size > rules.batch_bytes_max / 2
@@ -225,7 +226,8 @@ impl<'a> Batcher<'a> {
 }
 
 impl Batches {
-    /// The outer error is a lack of memory.
+    /// Builds and adds a batch. The outer error is a lack of memory, the inner one a failed
+    /// validation.
     fn add(
         &mut self,
         partition: i32,
@@ -235,7 +237,7 @@ impl Batches {
         let (records, bytes) = (batch.records_count() as i32, batch.size_in_bytes());
         let bytes = match build(batch, to).map_err(Error::Memory)? {
             Ok(bytes) => bytes,
-            // A codec takes any bytes, and fails only for memory.
+            // A codec accepts any input, so a compression error means a lack of memory.
             Err(ValidationError::Corrupt(BatchError::Compression(
                 CompressionError::Compress { .. },
             ))) => return Err(Error::Memory(Shortage::Exhausted { bytes })),
@@ -254,8 +256,8 @@ fn rejected(error: impl std::fmt::Display) -> Error {
     Error::Invalid(format!("ends a batch that the topic rejects: {error}"))
 }
 
-/// Applies the topic's compression and timestamp type, as Produce does. The other checks of
-/// [`validate_waiting`] were made for each record, so most batches are spared its second pass.
+/// Builds a batch with the topic's compression and timestamp type, as Produce does. Most batches
+/// skip [`validate_waiting`], whose other checks were already made for each record.
 fn build(batch: BatchBuilder, to: &Destination) -> Result<Checked<Bytes>, Shortage> {
     let rules = &to.rules;
     // Validation reserves working memory to compress a large record.

@@ -4,14 +4,15 @@
 //! Cells borrow from the row, and a misplaced quote is an error. The usual CSV libraries copy each
 //! cell and accept any input, so that a stray quote swallows the rows after it.
 
-/// A cell without the blanks and quotes around it. The quotes within it are still doubled.
+/// A cell without its surrounding whitespace and quotes. Escaped quotes within it are still
+/// doubled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cell<'a> {
     pub text: &'a [u8],
     pub is_quoted: bool,
 }
 
-/// Why a text does not begin with a cell.
+/// The reason why the next cell cannot be split off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
     /// The quote is not closed, so the cell may continue in the next line.
@@ -23,7 +24,7 @@ pub enum Malformed {
 /// The first cell, and the text after its delimiter if it has one.
 pub type Split<'a> = Result<(Cell<'a>, Option<&'a [u8]>), Malformed>;
 
-/// Takes the first cell off a text that may lack its further lines.
+/// Splits off the first cell of `text`, whose row may continue in later lines.
 #[inline]
 pub fn split(text: &[u8], delimiter: u8) -> Split<'_> {
     let trimmed = trim_start(text, delimiter);
@@ -31,13 +32,13 @@ pub fn split(text: &[u8], delimiter: u8) -> Split<'_> {
         return unquoted(trimmed, delimiter);
     }
     match quoted(trimmed, delimiter) {
-        // After blanks, a quote that does not enclose the cell is a part of its text.
+        // A quote after leading whitespace is literal text unless it encloses the whole cell.
         Err(Malformed::Misplaced) if trimmed.len() < text.len() => unquoted(trimmed, delimiter),
         split => split,
     }
 }
 
-/// Like [`split`], for a text that has the whole rest of its row.
+/// Like [`split`], when `text` is known to contain the whole rest of the row.
 #[inline]
 pub fn split_whole(text: &[u8], delimiter: u8) -> Split<'_> {
     match split(text, delimiter) {
@@ -48,7 +49,7 @@ pub fn split_whole(text: &[u8], delimiter: u8) -> Split<'_> {
     }
 }
 
-/// Removes the spaces and tabs that are no delimiter.
+/// Removes leading spaces and tabs, unless they are the delimiter.
 #[inline]
 pub fn trim_start(mut text: &[u8], delimiter: u8) -> &[u8] {
     while let [blank @ (b' ' | b'\t'), rest @ ..] = text
@@ -69,7 +70,7 @@ fn unquoted(text: &[u8], delimiter: u8) -> Split<'_> {
 #[inline]
 fn quoted(text: &[u8], delimiter: u8) -> Split<'_> {
     let mut rest = text;
-    // A doubled quote looks like the end of one quoted text and the start of the next.
+    // Handle an escaped quote (`""`) as the end of one quoted section and the start of the next.
     while let Some(inside) = rest.strip_prefix(b"\"") {
         let end = inside.iter().position(|byte| *byte == b'"');
         rest = &inside[end.ok_or(Malformed::Open)? + 1..];

@@ -37,7 +37,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Puts the position of a record in front of an error about that record.
+    /// Prefixes an error about a single record with that record's position.
     pub(crate) fn at(self, position: impl Display) -> Error {
         let placed = |reason| format!("{position} {reason}");
         match self {
@@ -49,11 +49,11 @@ impl Error {
     }
 }
 
-/// An error in a request that can succeed in part, by what it costs.
+/// An error in a request that can partly succeed, by whether it fails one item or the request.
 pub(crate) enum Fault {
     Item(Error),
     Request(Error),
-    /// The request is not protobuf. Each protocol has its own message for that.
+    /// The body is not valid protobuf. Each protocol supplies its own error message.
     Malformed,
 }
 

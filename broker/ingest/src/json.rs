@@ -1,4 +1,4 @@
-//! Takes valid JSON apart without building a tree, so that numbers keep their digits.
+//! Helpers that split valid JSON text without building a tree, so that numbers keep their digits.
 
 use std::borrow::Cow;
 
@@ -6,13 +6,13 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
-/// How JSON carries bytes. Padding is optional.
+/// The base64 encoding of bytes in JSON. Padding is optional when decoding.
 pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// The elements of an array, or the names and values of an object in turn. A scalar has none.
+/// An array's elements, or an object's names and values alternately. Empty for a scalar.
 pub(crate) fn parts(container: &str) -> impl Iterator<Item = &str> {
     let mut rest = container.strip_prefix(['[', '{']).unwrap_or_default();
     std::iter::from_fn(move || {
@@ -38,7 +38,7 @@ pub(crate) fn content(value: &str) -> Cow<'_, str> {
     let quoted = value.strip_prefix('"');
     match quoted.and_then(|rest| rest.strip_suffix('"')) {
         Some(inner) if !inner.contains('\\') => Cow::Borrowed(inner),
-        // A lone surrogate has no UTF-8, and stays escaped.
+        // A lone surrogate cannot be encoded in UTF-8, so such a string stays escaped.
         Some(inner) => serde_json::from_str(value).map_or(Cow::Borrowed(inner), Cow::Owned),
         None => Cow::Borrowed(value),
     }
@@ -55,7 +55,7 @@ pub(crate) fn compact(value: &str) -> String {
     kept.collect()
 }
 
-/// The value with only the escapes that JSON requires in its strings. All else stays as it is.
+/// Rewrites the value's strings with only the escapes that JSON requires. The rest is unchanged.
 pub(crate) fn with_least_escapes(value: &str) -> String {
     let (mut rewritten, mut rest) = (String::with_capacity(value.len()), value);
     while let Some((before, text)) = rest.find('"').map(|at| rest.split_at(at))
@@ -65,7 +65,7 @@ pub(crate) fn with_least_escapes(value: &str) -> String {
         rewritten.push_str(before);
         match serde_json::from_str::<String>(string) {
             Ok(content) => rewritten.push_str(&serde_json::Value::String(content).to_string()),
-            // A lone surrogate has no UTF-8.
+            // Keep a string with a lone surrogate as it is: it cannot be encoded in UTF-8.
             Err(_) => rewritten.push_str(string),
         }
         rest = text.get(string.len()..).unwrap_or_default();

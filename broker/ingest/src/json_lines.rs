@@ -1,7 +1,7 @@
-//! JSON lines, and what is sent in their place: indented objects, objects with nothing between them
-//! (`curl -d` removes line breaks), and one array of objects.
+//! Reads JSON lines, and the variants that clients send instead: pretty-printed objects,
+//! concatenated objects (`curl -d` removes line breaks), and one array of objects.
 //!
-//! A line is stored byte for byte. A value of several lines is stored without its white space.
+//! A single-line value is stored byte for byte. A multi-line one is stored without its whitespace.
 
 use std::borrow::Cow;
 
@@ -30,7 +30,7 @@ pub(crate) fn read(
     }
     let mut rest = body;
     loop {
-        // Files that are joined with `cat` keep their byte order marks.
+        // Also skip byte order marks, which remain in mid-body when files are joined with `cat`.
         let next = rest.trim_start_matches([' ', '\t', '\r', '\n', '\u{feff}']);
         if let Some(length) = object_length(next) {
             let object;
@@ -52,7 +52,8 @@ pub(crate) fn read(
         if splits_array && is_only_array && parts(value).all(|element| element.starts_with('{')) {
             return parts(value).try_for_each(|element| push(element, !element.contains('\n')));
         }
-        // Text such as `200 404` is a sequence of JSON values too, but is not meant as one.
+        // Require a non-object to be alone on its line, or text such as `200 404` would pass as
+        // JSON.
         let is_alone = || {
             let after = rest.trim_start_matches([' ', '\t']);
             (is_first || before.contains(['\r', '\n']))
@@ -65,12 +66,13 @@ pub(crate) fn read(
     }
 }
 
-/// The error for a value that begins with `rest`. Without a parser's error, it shares its line.
+/// Builds the error for the value at the start of `rest`. If `error` is `None`, the problem is that
+/// the value shares its line with another.
 fn malformed(body: &str, rest: &str, error: Option<&serde_json::Error>) -> Error {
     let start = offset_of(rest, body);
     let line = text::line_at(body.as_bytes(), start);
     let reason = error.map_or("it has more than one value".to_owned(), |error| {
-        // The parser counts from the beginning of the value.
+        // The parser's position is relative to the value, so convert it to one in the body.
         let indent = start - body[..start].rfind('\n').map_or(0, |end| end + 1);
         let column = error.column() + if error.line() == 1 { indent } else { 0 };
         let message = error.to_string();
@@ -123,7 +125,7 @@ fn key_of<'a>(value: &'a str, path: &str) -> Result<Cow<'a, str>, Error> {
     }
 }
 
-/// The value at a path. As in jobs, a name may contain dots, and the last duplicate wins.
+/// The value at a dotted path. As in jobs, a name may contain dots, and the last duplicate wins.
 fn field<'a>(mut value: &'a str, mut path: &str) -> Option<&'a str> {
     loop {
         let (mut exact, mut below) = (None, None);

@@ -4,8 +4,8 @@
 //! Only OTLP and Prometheus' remote write can accept a part of a request, with
 //! [`decode_partially`] and [`decode_remote_write`].
 //!
-//! No format is parsed into a tree: the memory of a conversion is that of the decompressed body
-//! and of its batches, and both have a limit.
+//! No format is parsed into a tree. A conversion needs memory only for the decompressed body and
+//! the batches, and both are limited.
 
 pub mod prometheus;
 
@@ -39,7 +39,7 @@ pub use batches::{Batch, Batches, Destination};
 pub use error::Error;
 pub use rest_proxy::Embedded;
 
-/// The batches of a request may be this many times as large as the limit of its decompressed body.
+/// The size limit of a request's batches, as a multiple of the limit of its decompressed body.
 pub const EXPANSION_MAX: usize = 2;
 
 /// The format of a body.
@@ -49,12 +49,12 @@ pub enum Format {
     JsonLines {
         /// The path of the field that becomes the record key, such as `customer.id`.
         key: Option<String>,
-        /// Whether the `Content-Type` says JSON lines. Such a body is not for REST Proxy, and an
-        /// array in it is one record.
+        /// True if the `Content-Type` is JSON lines. The body is then not checked for being a REST
+        /// Proxy request, and an array in it is one record.
         is_declared: bool,
     },
-    /// Lines that are stored as they are, unless the whole body is one JSON object or array. The
-    /// quotes of CSV and of line protocol may hold line breaks.
+    /// Lines that are stored unchanged, unless the whole body is one JSON object or array. Quoted
+    /// values of CSV and of line protocol may span lines.
     Text,
     RestProxy(Embedded),
     Otlp(otlp::Signal, otlp::Encoding),
@@ -117,11 +117,11 @@ pub fn decode_with_headers(
 pub struct Decoded {
     pub batches: Batches,
     pub rejected: Option<otlp::Rejected>,
-    /// True if each record has a time of its own, so that an equal body is never new data.
+    /// True if every record has its own timestamp, so that an identical body must be a duplicate.
     pub has_times: bool,
 }
 
-/// Like [`decode_with_headers`].
+/// Like [`decode_with_headers`], but also reports whether all records have their own times.
 pub fn decode_request(
     body: &[u8],
     codec: Option<Compression>,
@@ -187,7 +187,7 @@ pub fn decode_remote_write(
     Ok((batcher.finish()?, accepted, rejected))
 }
 
-/// The codec whose magic number begins the bytes. No text and no OTLP message begins with one.
+/// Detects gzip or zstd by its magic number, with which no text or OTLP message can begin.
 pub fn detect_codec(bytes: &[u8]) -> Option<Compression> {
     match bytes {
         [0x1f, 0x8b, 0x08, ..] => Some(Compression::Gzip),
@@ -196,7 +196,8 @@ pub fn detect_codec(bytes: &[u8]) -> Option<Compression> {
     }
 }
 
-/// If the bytes begin an archive that cannot be read, the end of a sentence that says so.
+/// Detects an unsupported archive or container. Returns an error message without its subject, such
+/// as "is in the zip format…".
 pub fn detect_archive(bytes: &[u8]) -> Option<String> {
     if let Some(container) = detect_container(bytes) {
         return Some(format!(
@@ -222,7 +223,7 @@ pub enum Container {
     Avro,
 }
 
-/// The container whose magic number begins the bytes.
+/// Detects Parquet or Avro by its magic number.
 pub fn detect_container(bytes: &[u8]) -> Option<Container> {
     match bytes {
         [b'P', b'A', b'R', b'1', 0x15, ..] => Some(Container::Parquet),
@@ -252,7 +253,7 @@ fn decompressed(
 
 /// Adds a record for each line that is not empty.
 fn read_text(body: &[u8], batcher: &mut Batcher<'_>) -> Result<(), Error> {
-    // JavaScript's `fetch` sends the result of `JSON.stringify` as plain text.
+    // Accept JSON too: JavaScript's `fetch` sends the result of `JSON.stringify` as plain text.
     if body
         .trim_ascii_start()
         .first()

@@ -1,17 +1,17 @@
-//! The fast path of JSON lines: validates an object that stands on one line.
+//! The fast path for JSON lines: validates an object that is on a single line.
 //!
-//! It accepts only what serde_json accepts, at several times the speed. Everything else, valid or
-//! not, is left to serde_json, which also has the error messages.
+//! It accepts a subset of what `serde_json` accepts, several times faster. Anything else, valid or
+//! not, falls back to `serde_json`, which also produces the error messages.
 
 use wide::i8x16;
 
-/// The length of the object that `text` begins with.
+/// The length of the object that `text` begins with, or `None` if the fast path cannot accept it.
 pub(crate) fn object_length(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     if *bytes.first()? != b'{' {
         return None;
     }
-    // A bit for each open container, set for an object, below a leading 1.
+    // A bit stack of the open containers below a sentinel 1: 1 for an object, 0 for an array.
     let mut open = 1_u64;
     let mut at = 0;
     loop {
@@ -36,7 +36,7 @@ pub(crate) fn object_length(text: &str) -> Option<usize> {
             b'f' if bytes.get(at..at + 5)? == b"false" => at + 5,
             _ => number(bytes, at)?,
         };
-        // A value has ended. Close containers until the next one begins.
+        // After a value, consume closing brackets until a comma or the end of the outer object.
         loop {
             if open == 1 {
                 return Some(at);
@@ -66,7 +66,8 @@ fn name(bytes: &[u8], mut at: usize) -> Option<usize> {
     (*bytes.get(at)? == b':').then_some(at + 1)
 }
 
-/// The position after a string whose content begins at `at`. Fails near the end of the bytes.
+/// The position after the string whose content begins at `at`. `None` if the string is invalid, or
+/// so near the end of `bytes` that a 16-byte chunk cannot be read.
 #[inline(always)]
 fn string(bytes: &[u8], mut at: usize) -> Option<usize> {
     loop {

@@ -13,7 +13,7 @@ use crate::batches::{Batcher, Record};
 use crate::json::{BASE64, compact, content, members, offset_of, parts, with_least_escapes};
 use crate::{Error, text};
 
-/// The response has an entry for each record.
+/// The limit on records per request, since the response has an entry for each.
 const RECORDS_MAX: usize = 100_000;
 
 /// REST Proxy's embedded format: how keys and values are written.
@@ -51,7 +51,7 @@ pub(crate) fn read(body: &str, embedded: Embedded, batcher: &mut Batcher<'_>) ->
     Ok(())
 }
 
-/// Whether a body begins as only a REST Proxy request does.
+/// True if the start of the body identifies it as a REST Proxy request.
 pub(crate) fn resembles(body: &str) -> bool {
     let opens = |text: &'_ str, token: &str| -> Option<usize> {
         let rest = text.trim_ascii_start().strip_prefix(token)?;
@@ -73,7 +73,7 @@ fn push(record: &str, embedded: Embedded, batcher: &mut Batcher<'_>) -> Result<(
     let (mut key, mut value, mut partition) = (None, None, None);
     for (name, member) in members(record).filter(|(_, member)| *member != "null") {
         let bytes = || match embedded {
-            // Equal keys must have equal bytes, however a client escapes them.
+            // Normalise the escapes in keys, so that equal keys have equal bytes.
             Embedded::Json if name == "key" => {
                 Ok(with_least_escapes(&compact(member)).into_bytes())
             }

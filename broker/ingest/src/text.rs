@@ -16,7 +16,7 @@ pub fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
         .ok_or("must be a name such as utf-8, utf-16le, windows-1252, gbk or shift_jis")
 }
 
-/// The encoding of a text with this beginning.
+/// The encoding indicated by the byte order mark in `beginning`, or else UTF-8.
 pub fn encoding_of(beginning: &[u8]) -> &'static Encoding {
     Encoding::for_bom(beginning).map_or(UTF_8, |it| it.0)
 }
@@ -29,7 +29,7 @@ pub fn reader(input: impl Read, encoding: &'static Encoding) -> impl Read {
     builder.utf8_passthru(true).strip_bom(true).build(input)
 }
 
-/// The whole text of a file. If its lines end in CR alone, they get LF instead.
+/// Decodes a whole file. Lines that end in CR alone are converted to LF.
 pub fn of_file(bytes: &[u8]) -> Result<String, String> {
     let encoding = encoding_of(bytes);
     let (text, has_errors) = encoding.decode_with_bom_removal(bytes);
@@ -37,7 +37,7 @@ pub fn of_file(bytes: &[u8]) -> Result<String, String> {
         true => text.into_owned(),
         false => text.replace('\r', "\n"),
     };
-    // UTF-16 without a mark is valid UTF-8, with a NUL beside each letter.
+    // Reject NUL too: UTF-16 without a byte order mark decodes as UTF-8 with many NULs.
     match text.find(|it| it == '\0' || has_errors && it == '\u{fffd}') {
         Some(at) => {
             let (line, name) = (line_at(text.as_bytes(), at), encoding.name());

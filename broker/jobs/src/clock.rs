@@ -1,4 +1,4 @@
-//! The clocks, which tests replace.
+//! Time sources for jobs, which tests can replace.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 /// Milliseconds since the epoch.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// The steady clock by which a job's progress is measured. In tests it moves with the paused one.
+/// The monotonic time used to measure job progress. In tests it follows tokio's paused clock.
 pub fn progress_ms() -> i64 {
     let now_ms = streamgauge_process::clock::steady_ms();
     if !cfg!(test) {

@@ -14,11 +14,11 @@ use crate::state::checkpoint::CheckpointPolicy;
 #[derive(Clone)]
 pub struct JobsConfig {
     pub broker_id: i32,
-    /// For how long combine holds partial results back at most while records arrive. It passes them
-    /// on earlier when a window is over, and when they take much memory.
+    /// The maximum time that combine buffers partial aggregates while records arrive. It flushes
+    /// earlier when a window closes or the buffer is large.
     pub flush_interval_ms: i64,
-    /// Another broker folds the partitions that it leads if they have this many unread records, or
-    /// get this many in a second.
+    /// Combining is delegated to another broker for the partitions that it leads if they have this
+    /// many unread records, or receive this many per second.
     pub delegated_records_min: i64,
     pub checkpoints: CheckpointPolicy,
     /// Bounds of the state of one internal partition.

@@ -11,25 +11,25 @@ use crate::partitions::log::{LogError, Outage};
 
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum JobError {
-    /// The cause may pass: the job is restarted after a while.
+    /// A transient error. The job is restarted after a delay.
     #[error("{0}")]
     Retry(String),
     /// The job waits on this broker, without restarts, until it is changed or runs elsewhere.
     #[error("{0}")]
     Waits(String),
-    /// The cause does not pass until somebody changes something.
+    /// An error that persists until a user intervenes.
     #[error("{0}")]
     Permanent(String),
     /// The internal topic holds the state of an earlier derived topic of this name.
     #[error("the internal topic belongs to an earlier topic of this name")]
     Stale,
-    /// A disk or the remote store keeps the job waiting, which is no failure of its own.
+    /// The job is waiting for a disk or the remote store. This does not count as a job failure.
     #[error("{0}")]
     Storage(String, Outage),
 }
 
 impl JobError {
-    /// Keeps the cause of a [`LogError`].
+    /// Creates a retryable error. If `error` is a [`LogError`], its storage outage is preserved.
     pub fn retry(what: &str, error: impl Display + 'static) -> JobError {
         let outage = (&error as &dyn Any)
             .downcast_ref()
@@ -37,7 +37,7 @@ impl JobError {
         JobError::of_outage(format!("{what}: {error}"), outage)
     }
 
-    /// The error for a broker of release 0.1.6, which cannot read [`JobError::Storage`].
+    /// Downgrades [`JobError::Storage`] to `Retry` for 0.1.6 brokers, which cannot read it.
     pub fn without_outage(self) -> JobError {
         match self {
             JobError::Storage(reason, _) => JobError::Retry(reason),
@@ -52,7 +52,7 @@ impl JobError {
         }
     }
 
-    /// Another version of the program wrote the state of a topic's job.
+    /// The error for job state in a format that is too new or too old for this release.
     pub fn level(topic: &str, error: LevelError) -> JobError {
         match error {
             LevelError::Newer { .. } => {

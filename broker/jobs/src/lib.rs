@@ -1,10 +1,10 @@
 //! The runtime of aggregations: it feeds jobs from partitions and appends their results.
 //!
-//! A topic with the config `aggregation` is a derived topic, and a job makes its records. The
-//! supervisor keeps the running jobs in step with the metadata. A job consists of one combine task
+//! A topic with the config `aggregation` is a derived topic, and a job produces its records. The
+//! supervisor reconciles the running jobs with the metadata. A job consists of one combine task
 //! over all source partitions, and one merge task for each partition of its internal topic
-//! `__aggregation-<derived topic>`. A job whose key changes has several *stages*, each with a
-//! range of these partitions:
+//! `__aggregation-<derived topic>`. A job whose key changes has several *stages*, each with a range
+//! of these partitions:
 //!
 //! ```text
 //! source partitions -> combine task -> internal partitions -> merge tasks
@@ -12,14 +12,14 @@
 //!     -> derived, late and dead-letter partitions
 //! ```
 //!
-//! The *job leader* leads the first internal partition of a job. The combine task runs there, but
-//! lets the leaders of the source partitions fold their records (`delegation`). Each merge task
-//! runs where its partition is led (`merge_place`). `worker` is the other side of both. While a
-//! changed declaration takes over, each *version* runs like a job of its own (`handover`).
+//! The *job leader* is the leader of a job's first internal partition. The combine task runs there,
+//! but lets the leaders of the source partitions pre-aggregate their records (`delegation`). Each
+//! merge task runs on its partition's leader (`merge_place`). `worker` is the remote side of both.
+//! While a changed declaration takes over, each *version* runs as a separate job (`handover`).
 //!
-//! Jobs see logs and metadata through two narrow traits ([`log::JobLog`], [`cluster::JobCluster`]).
-//! They run on threads of their own, because folding, decompressing and reading cold logs would
-//! hold up connections.
+//! Jobs access logs and metadata through two narrow traits ([`log::JobLog`],
+//! [`cluster::JobCluster`]). They run on dedicated threads, because aggregating, decompressing and
+//! reading cold logs would stall connections.
 
 #[cfg(any(test, feature = "test-util"))]
 pub mod test_util;
@@ -109,18 +109,18 @@ pub fn start(
 }
 
 impl JobsHandle {
-    /// Stops all jobs cleanly: everything sent gets its answer, and a checkpoint is left. Call this
+    /// Stops all jobs cleanly: waits for in-flight appends, and writes a checkpoint. Call this
     /// while the partitions still accept appends.
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
-        // If it has failed, its guard has reported that.
+        // Ignore a failure of the supervisor: `Failures::guarded` has reported it.
         drop((&mut self.supervisor).await);
     }
 }
 
 impl Drop for JobsHandle {
-    /// Only tells the tasks to end: dropping a tokio runtime would wait for them, which async code
-    /// must not do.
+    /// Shuts the runtime down in the background. Dropping a tokio runtime would block until its
+    /// tasks end, which async code must not do.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();

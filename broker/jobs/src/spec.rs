@@ -18,9 +18,9 @@ use crate::status::reset_advice;
 /// How long the other tasks of a job may take to end once one has ended.
 pub const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Results are passed on at once when all records have been read. While there is more to read, and
-/// for records that refine results, flushes are at least this far apart: in a backlog of short
-/// windows, each chunk may end many.
+/// The minimum interval between flushes while there is more to read, and for records that refine
+/// results. In a backlog, each chunk may close many short windows. Once all records have been read,
+/// results are flushed at once.
 pub const RESULT_INTERVAL_MS: i64 = 50;
 
 /// Everything that a job depends on. If any of it changes, the job is restarted.
@@ -30,10 +30,10 @@ pub struct JobSpec {
     pub name: String,
     pub derived: TopicInfo,
     pub internal: TopicInfo,
-    /// Takes the results while the version [is staging](Version::is_staging).
+    /// The topic that receives the results while the version [is staging](Version::is_staging).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staging: Option<TopicInfo>,
-    /// In the order of [`Plan::inputs`].
+    /// The source topics, in the order of [`Plan::inputs`].
     pub inputs: Vec<InputSpec>,
     pub late: Option<TopicInfo>,
     pub dead_letter: Option<TopicInfo>,
@@ -41,9 +41,9 @@ pub struct JobSpec {
     #[serde(rename = "duty")]
     pub phase: HandoverPhase,
     pub gate: Gate,
-    /// Higher limits of the newest version count, because only that one can be changed.
+    /// The version's limits, or the newest version's if higher, since only that one can be changed.
     pub limits: Limits,
-    /// The declaration of the source topic, if that has results on which alert rules are evaluated.
+    /// For alert rules: the declaration of the source topic, whose results they evaluate.
     pub source_declaration: Option<StoredJob>,
     /// See [`crate::state::internal::StartMark::allowed_lateness_ms`].
     pub allowed_lateness_ms: Option<i64>,
@@ -57,7 +57,7 @@ pub struct JobSpec {
     pub first_producer_id: i64,
 }
 
-/// Tells the alert rules of a plan, if it has any, what their declaration does not say.
+/// Applies to a plan's alert rules, if any, the settings that are not part of their declaration.
 pub(crate) fn fitted(plan: Plan, history_to_ms: Option<i64>, keeps_extremes: bool) -> Plan {
     plan.with_rules(|rules| {
         rules.history_to_ms = history_to_ms;
@@ -88,7 +88,7 @@ impl JobSpec {
     }
 }
 
-/// The remedy for a job that cannot go on from its state.
+/// The advice on how to restart a job that cannot resume from its state.
 pub(crate) fn begin_anew(spec: &JobSpec, plan: &Plan) -> String {
     reset_advice(&spec.name, plan)
 }
@@ -108,24 +108,25 @@ pub struct InputSpec {
     pub time: TimeSpec,
 }
 
-/// The source of knowledge about event times to come; see `SourceTime`.
+/// Where the job gets a lower bound on an input's future event times; see `SourceTime`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TimeSpec {
     Records,
     Append,
     Processing,
-    /// The job with this internal topic.
+    /// The upstream job, identified by its internal topic; see `SourceTime::Results`.
     Results {
         internal: TopicInfo,
         disorder_ms: i64,
         slack_ms: i64,
     },
-    /// The same job, if several of its tasks write to a partition; see `SourceTime::Interleaved`.
+    /// An upstream job with several tasks that write to each partition; see
+    /// `SourceTime::Interleaved`.
     Interleaved {
         internal: TopicInfo,
         slack_ms: i64,
     },
-    /// The same job, for alerts; see `SourceTime::Reports`.
+    /// The upstream job whose results alert rules evaluate; see `SourceTime::Reports`.
     Reports {
         internal: TopicInfo,
     },

@@ -1,8 +1,8 @@
 //! Raises the alert `LinkDown`. Its changes go to `__link_alerts`, which the notifier reads like
 //! any other alert topic.
 //!
-//! A link's gaps raise a second instance, with the label `cause=gap`. It can fire for days, and
-//! must not hide an outage.
+//! Gaps in a link's mirrors raise a separate instance of the alert, with the label `cause=gap`,
+//! because it can fire for days and must not hide an outage.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -31,11 +31,11 @@ const CAUSE: &str = "cause";
 const GAP: &str = "gap";
 const INTERVAL: Duration = Duration::from_secs(1);
 const ALERT_AFTER: Duration = Duration::from_secs(30);
-/// A firing alert is written again after this time, as those of rules are.
+/// A firing alert is written again after this time, like the alerts of rules.
 const REPEAT_AFTER_MS: i64 = 3_600_000;
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// By link, and by whether the alert is about its gaps.
+/// The alerts, keyed by link name and by whether the alert is about gaps.
 type Alerts = BTreeMap<(String, bool), Alert>;
 
 /// An alert of one link.
@@ -44,12 +44,13 @@ struct Alert {
     is_gap: bool,
     failing_since_ms: Option<i64>,
     firing: Option<Change>,
-    /// The last configured receivers. Mirrors fail if their link is removed from the file.
+    /// The last configured receivers. They are kept because a link that is removed from the
+    /// configuration file leaves its mirrors failing.
     notify: Option<Vec<String>>,
 }
 
 impl Alert {
-    /// The change to write, if any. `status` is `None` for a link that has been removed.
+    /// Returns the alert state change to write, if any. `status` is `None` for a removed link.
     fn evaluate(
         &mut self,
         status: Option<&LinkStatus>,
@@ -63,11 +64,11 @@ impl Alert {
             let firing = self.firing.take()?;
             return Some(built_in_alert::resolved(firing, reason, now_ms));
         };
-        // After a restart, a link is not known to work or to fail.
+        // Keep the alert's state while the link is starting, since its health is not known yet.
         if status.state == State::Starting {
             return None;
         }
-        // A later time is from before the clock was set back.
+        // Clamp the start time to now, in case the clock was set back.
         let since_ms = self.failing_since_ms.map_or(now_ms, |it| it.min(now_ms));
         self.failing_since_ms = Some(since_ms);
         let delay = config.and_then(|it| it.alert_after).unwrap_or(ALERT_AFTER);
@@ -102,7 +103,7 @@ impl Alert {
 pub async fn run(node: Arc<Node>, links: Arc<Links>) {
     let Err(error) = write_changes(&node, &links).await;
     logging::warn!(%error, "the alerts of links cannot be written");
-    // The supervisor starts this again.
+    // Back off before returning, since the supervisor restarts this task.
     sleep(5 * INTERVAL).await;
 }
 
@@ -173,7 +174,7 @@ fn gap_status(node: &Node, links: &Links, name: &str) -> LinkStatus {
     }
 }
 
-/// The alerts as the last leader has left them.
+/// Reads the alert topic to restore the alerts that the previous leader wrote.
 async fn restore(view: &PartitionView) -> Result<Alerts, Error> {
     let mut alerts = Alerts::new();
     let (mut offset, end) = (view.log_start_offset(), view.high_watermark());

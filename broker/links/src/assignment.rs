@@ -36,7 +36,8 @@ pub async fn run(link: &Arc<Link>) {
             }
             Err(error) => reporter.fail(Failure::of_link(error)),
         }
-        // A pause within the next request would make its metadata look old.
+        // Wait out the throttle here: a wait inside the next request would make its metadata look
+        // stale.
         sleep(INTERVAL.max(source.throttle_time())).await;
     }
 }
@@ -66,7 +67,8 @@ async fn assign(link: &Link, source: &mut Client) -> Result<(Assignment, Report)
         let assigning = async {
             let found = topics.get(mirrored.source_name()).copied();
             let found = link.check_source(&mirrored, &metadata, found).await?;
-            // Jobs must know of new partitions before the others move their watermarks.
+            // Grow the mirror first, so that jobs see new partitions before the existing ones
+            // advance their watermarks.
             let partitions = count(&found.partitions);
             if partitions > count(&topic.partitions) {
                 change_mirror(
@@ -87,7 +89,8 @@ async fn assign(link: &Link, source: &mut Client) -> Result<(Assignment, Report)
     Ok((assignment, report))
 }
 
-/// Adds the partitions that have a leader, and fails if there are others.
+/// Assigns a topic's partitions to their source leaders. If one has no leader, returns an error
+/// after assigning the rest.
 fn add_topic(
     link: &Link,
     assignment: &mut Assignment,

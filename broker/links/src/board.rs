@@ -1,4 +1,5 @@
-//! Collects the reports of a link's tasks on this broker. A report ends with its task.
+//! Collects the status reports of a link's tasks on this broker. A report is dropped when its task
+//! ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -8,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use streamgauge_process::{clock, logging};
 use tokio::time::Instant;
 
-/// Messages can quote the source, so they are truncated.
+/// Error messages are truncated to this size, since they can quote text from the source cluster.
 const MESSAGE_BYTES_MAX: usize = 1_000;
-/// Work counts as throttled for this long after a pause, since not every response has one.
+/// Work counts as throttled for this long after a throttle time ends, since not every response has
+/// one.
 const THROTTLED_AFTER_PAUSE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -27,7 +29,7 @@ pub struct Failure {
 
 impl Failure {
     pub fn of_link(error: impl ToString) -> Failure {
-        // The client's remedies are meant for commands.
+        // Adapt the client's hint, which names a command line option, to the links file.
         let mut message = error
             .to_string()
             .replace("--command-config", "command.config in a links file");
@@ -56,7 +58,7 @@ pub struct Report {
     pub has_discovered: bool,
     /// The groups whose offsets are copied.
     pub groups: Vec<String>,
-    /// An exported topic, and the offsets that are left to export.
+    /// An exported topic, and the number of offsets that are left to export.
     pub export_lag: Option<(String, i64)>,
 }
 
@@ -69,7 +71,7 @@ impl FromIterator<Failure> for Report {
     }
 }
 
-/// The work that a quota of the source slows down.
+/// A kind of work that a quota on the source cluster can throttle.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Throttled {
     Mirrors,
@@ -81,7 +83,7 @@ pub struct Board {
     link: String,
     reports: Mutex<Vec<Weak<Mutex<Report>>>>,
     errors: Mutex<(u64, Option<LastError>)>,
-    /// From when and until when.
+    /// The start and the end of the period for which each kind of work counts as throttled.
     throttled: Mutex<BTreeMap<Throttled, (Instant, Instant)>>,
 }
 
@@ -122,7 +124,7 @@ impl Board {
         lock(&self.errors).clone()
     }
 
-    /// Takes the pause that the last response has imposed, which may be zero.
+    /// Records the throttle time of the last response, which may be zero.
     pub fn note_pause(&self, work: Throttled, pause: Duration) {
         if pause.is_zero() {
             return;
@@ -140,7 +142,7 @@ impl Board {
         BTreeMap::from_iter(current.map(|(work, (since, _))| (work.clone(), *since)))
     }
 
-    /// Logs and counts an error. That alone does not make the link fail.
+    /// Logs and counts an error, without marking the link as failing.
     pub fn note(&self, failure: &Failure) {
         logging::warn!(link = self.link, error = failure.message, "link error");
         let (at_ms, message) = (clock::now_ms(), failure.message.clone());
@@ -150,7 +152,7 @@ impl Board {
 }
 
 impl Reporter {
-    /// Replaces the task's report, and logs what is new in it.
+    /// Replaces the task's report, and logs the failures and warnings that are new.
     pub fn set(&self, new: Report) {
         let mut report = lock(&self.report);
         for failure in new.failures.difference(&report.failures) {

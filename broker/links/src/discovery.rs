@@ -26,15 +26,15 @@ struct Discovery<'l> {
     link: &'l Link,
     source: Client,
     cluster_id: String,
-    /// `from: latest` applies only to these topics of the first listing. A pattern with a mirror
-    /// is older than this task, so its other topics were created after it.
+    /// The topics of the first listing, to which `from: latest` is limited. A pattern that already
+    /// has a mirror is left out: it predates this task, so its other topics were created after it.
     first_topics: Option<BTreeSet<String>>,
     following: Following,
 }
 
 pub async fn run(link: &Link) {
     let reporter = link.board.reporter();
-    // First, so that a source that never answers raises the alert too.
+    // Create the alert topic before connecting, so that an unreachable source raises the alert too.
     while let Err(error) = create_alert_topic(link).await {
         reporter.fail(Failure::of_link(error));
         tokio::time::sleep(RETRY_BACKOFF).await;
@@ -103,7 +103,7 @@ impl Discovery<'_> {
         let names = || matched.iter().map(|(name, ..)| *name);
         let all = Mirrored::all(node);
         let own = all.iter().filter(|it| it.mirror.link == self.link.name);
-        // A mirror keeps its name if the prefix changes.
+        // Key the mirrors by source name, since a mirror keeps its own name if the prefix changes.
         let mirrors: HashMap<_, _> = own.map(|it| (it.source_name(), it)).collect();
         self.first_topics.get_or_insert_with(|| {
             let patterns = config.mirror.iter().flat_map(|rule| &rule.topics);
@@ -159,7 +159,7 @@ impl Discovery<'_> {
         Ok(report)
     }
 
-    /// Fails if a producer has stayed on the source of a promoted topic.
+    /// Fails if the source of a promoted topic has received records since the promotion.
     async fn check_promoted(
         &mut self,
         mirrored: &Mirrored,
@@ -257,7 +257,8 @@ impl Discovery<'_> {
             Ok(entries) => entries,
             Err(error) if error.is_retriable() => return Err(error.into()),
             Err(_) if rule.configs.contains_key("cleanup.policy") => Vec::new(),
-            // With a guessed policy, retention could delete the rows of a compacted topic.
+            // Fail rather than guess the cleanup policy: retention could delete a compacted topic's
+            // rows.
             Err(error) => {
                 return Err(format!(
                     "{error}; grant the link's user DescribeConfigs, or set cleanup.policy in the \

@@ -8,16 +8,17 @@ use streamgauge_client::admin::ConfigEntry;
 use streamgauge_config::{CleanupPolicy, RETENTION_CLOCK, TopicConfig};
 use tokio::time::Instant;
 
-/// How often the target's configs are read, and how often while there is a warning.
+/// How often the target's configs are read: normally, and while there is a warning.
 const READ_INTERVAL: Duration = Duration::from_secs(60);
 const WARNED_READ_INTERVAL: Duration = Duration::from_secs(2);
-/// Kafka's default, for a target whose configs cannot be read.
+/// The retention assumed for a target whose configs cannot be read: Kafka's default.
 const ASSUMED_RETENTION_MS: i64 = 7 * DAY_MS;
 const DAY_MS: i64 = 86_400_000;
-/// Every result is a little older than its export. It may lose a tenth of the retention time.
+/// No warning is given for an age of up to a tenth of the retention time, since every result is
+/// slightly old when it is exported.
 const TOLERATED_PART: i64 = 10;
 
-/// The exported record that was oldest at its export.
+/// The greatest age that a record had when it was exported, and the time of that export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Oldest {
     pub age_ms: i64,
@@ -30,7 +31,7 @@ enum Expiry {
     #[default]
     Unknown,
     AfterTimestamp(i64),
-    /// Never, or at a time that counts from the write.
+    /// The target never deletes records by age, or counts retention from the time of the write.
     Independent,
 }
 
@@ -60,7 +61,7 @@ impl Expiry {
     }
 }
 
-/// The retention of an export's target, as far as it is known.
+/// Tracks the retention of an export's target topic, and the warning that follows from it.
 #[derive(Default)]
 pub struct EarlyExpiry {
     expiry: Expiry,
@@ -78,7 +79,7 @@ impl EarlyExpiry {
         if self.read_at.is_some_and(|at| at.elapsed() < interval) {
             return;
         }
-        // An export works without the permission for this.
+        // Ignore errors, since an export does not require the DescribeConfigs permission.
         if let Ok(configs) = source.describe_topic_configs(target).await {
             self.expiry = Expiry::of(&configs);
         }

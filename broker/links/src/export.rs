@@ -1,10 +1,10 @@
-//! Writes a local topic to the source exactly once.
+//! Exports a local topic to the link's source cluster, exactly once.
 //!
-//! Each transaction has records and the local offsets after them. After any error a new session
-//! fences the old producer, and continues from the offsets that the source has committed.
+//! Each transaction writes records and commits the local offsets that follow them. After any error,
+//! a new session fences the old producer, and resumes from the offsets committed on the source.
 //!
-//! Records or tombstones may be gone before they are exported. That gap is stored before the
-//! position moves past it. Missed tombstones are written anew once the export has caught up.
+//! Records or tombstones may be removed before they are exported. Such a gap is stored before the
+//! position moves past it. Missed tombstones are recreated once the export has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -30,14 +30,14 @@ use crate::stale_keys;
 use crate::target::{self, Target};
 
 const POLL_WAIT: Duration = Duration::from_millis(250);
-/// Offsets expire on the source, so a quiet export commits them again.
+/// How often an idle export commits its offsets again, so that they do not expire on the source.
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(30);
-/// Bounds the records of a transaction, for each local broker and before decompression.
+/// The maximum compressed size of a transaction's records, per local broker.
 const FETCH_BYTES_MAX: i32 = 1 << 20;
-/// Bounds them after decompression.
+/// The maximum decompressed size of a transaction's records.
 const RECORD_BYTES_MAX: usize = 8 << 20;
 
-/// By partition.
+/// The records to export, keyed by partition.
 type Records = BTreeMap<i32, Vec<ConsumedRecord>>;
 
 pub async fn run(link: &Link, topic: &str, topic_id: Uuid) {
@@ -139,7 +139,8 @@ impl<'l> Session<'l> {
             let is_behind = offset < offset_of(starts, gap.partition);
             match gap.kind {
                 GapKind::ExportTombstones => drop(self.unchecked.insert(gap.partition)),
-                // The export begins again, so the target gets all that the topic has.
+                // Clear the gap: the export is starting over, so the target gets everything that
+                // the topic has.
                 GapKind::ExportRecords if self.position.is_new && !is_behind => {
                     gaps::remove(link, gap.topic_id, gap.partition, gap.kind).await?;
                 }
@@ -163,7 +164,7 @@ impl<'l> Session<'l> {
         Ok(())
     }
 
-    /// Returns if the topic has got more partitions, or the target was deleted.
+    /// Exports records until the topic gets more partitions or the target is deleted.
     async fn run(&mut self) -> Result<(), Error> {
         let handle = self.link.node.topics.by_id(self.topic_id);
         let handle = handle.ok_or("it was deleted")?;
@@ -199,7 +200,8 @@ impl<'l> Session<'l> {
         Ok(())
     }
 
-    /// Takes the records that are about to be exported. Returns true if the warning has changed.
+    /// Updates the early expiry warning for the records about to be exported. Returns true if it
+    /// changed.
     async fn check_expiry(&mut self, config: &TopicConfig, records: &Records) -> bool {
         if !config.ages_by_write_time {
             return self.early_expiry.warning.take().is_some();
@@ -275,7 +277,7 @@ impl<'l> Session<'l> {
         }
     }
 
-    /// Stores a gap for each partition in which compaction has overtaken the export.
+    /// Stores a gap for each partition that compaction reached before the export did.
     async fn suspect(&mut self, compacted: BTreeSet<TopicPartition>) -> Result<(), Error> {
         for partition in compacted {
             let index = partition.partition;
@@ -290,8 +292,8 @@ impl<'l> Session<'l> {
         Ok(())
     }
 
-    /// Deletes the target's keys whose tombstones were missed. The gap stays if there are other
-    /// stale keys: another producer may own them, or retention may have removed them here.
+    /// Writes the missed tombstones for the target's stale keys. The gap stays open if other stale
+    /// keys remain: another producer may own them, or local retention may have removed them.
     async fn repair(&mut self, index: i32) -> Result<(), Error> {
         let local = TopicPartition::new(self.topic, index);
         let target = TopicPartition::new(&self.target.name, index);

@@ -1,7 +1,7 @@
 //! Fetches mirrored partitions from one broker of the source, and appends their batches.
 //!
-//! The next fetch is under way while the batches of the last one commit. The shard rejects a batch
-//! that does not continue its log, so after any error a partition simply starts again from its
+//! The next fetch is in flight while the batches of the previous one commit. The shard rejects a
+//! batch that does not continue its log, so after any error a partition simply restarts from its
 //! high watermark.
 
 use std::collections::{BTreeMap, HashMap};
@@ -36,31 +36,32 @@ use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, offset_of, refusal};
 use crate::resume::{read_own, resume};
 use crate::tombstones::MissedTombstones;
 
-/// Jobs learn this often that a quiet mirror is complete.
+/// The fetch's maximum wait, and thus how often jobs learn that an idle mirror is complete.
 const FETCH_WAIT_MS: i32 = 250;
 const FETCH_BYTES_MAX: i32 = 8 << 20;
 const PARTITION_BYTES_MAX: i32 = 2 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// With older metadata nothing is appended, since the source may have more partitions by now.
+/// Appends wait if the source's metadata is older than this, since it may have more partitions by
+/// then.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(3);
 /// Kafka's default of `transaction.max.timeout.ms`.
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(900);
-/// How soon a partition looks again for a download from the remote store.
+/// Retry interval while a partition waits for a download from the remote store.
 const STORE_BACKOFF: Duration = Duration::from_millis(100);
 const UNCOMMITTED: &str = "earlier records are not committed yet";
 
 pub struct Assignment {
-    /// When the source was asked for its metadata.
+    /// When the metadata request was sent to the source.
     pub at: Instant,
-    /// By address. The partitions of a topic are adjacent.
+    /// The partitions, keyed by their source leader's address. Those of one topic are adjacent.
     pub by_leader: BTreeMap<String, Vec<Assigned>>,
 }
 
 pub struct Assigned {
     pub mirrored: Mirrored,
     pub source_topic_id: Uuid,
-    /// Negative if the source has no leader epochs.
+    /// The partition's leader epoch on the source; negative if the source has no leader epochs.
     pub source_epoch: i32,
     pub follows_start_offset: bool,
     pub handle: PartitionHandle,
@@ -95,7 +96,8 @@ struct Partition {
     /// The leader epochs, here and on the source, in which the cursor is valid.
     epochs: (i32, i32),
     uncommitted: Vec<PendingAppend>,
-    /// Moves the start offset, so that the other partitions need not wait for that commit.
+    /// The task that advances the start offset, so that other partitions need not wait for its
+    /// commit.
     deletion: JoinSet<Result<(), Error>>,
     failure: Option<Failure>,
     retry_at: Option<Instant>,
@@ -106,7 +108,8 @@ struct Partition {
 }
 
 impl Partition {
-    /// The error for a transaction that has held back the mirror for too long.
+    /// Tracks the source's oldest open transaction. Returns an error once it has been open for too
+    /// long.
     fn hanging_transaction(&mut self, data: &PartitionData, now: Instant) -> Option<String> {
         let offset = data.last_stable_offset;
         let known = self.open_transaction.filter(|(known, _)| *known == offset);
@@ -121,7 +124,8 @@ impl Partition {
         })
     }
 
-    /// Keeps the cursor, so that a long verification goes on where it was.
+    /// Schedules a retry while the mirror's own records are downloaded from the remote store. Keeps
+    /// the cursor, so that a long verification resumes where it stopped.
     fn await_store(&mut self, assigned: &Assigned, cursor: Cursor, error: &Error) {
         let now = Instant::now();
         (self.cursor, self.retry_at) = (Some(cursor), Some(now + STORE_BACKOFF));
@@ -150,11 +154,11 @@ struct Fetcher {
     address: String,
     assignments: watch::Receiver<Arc<Assignment>>,
     connection: Option<Connection>,
-    /// Looks up offsets. It connects when a fetch is first out of range.
+    /// The client for offset lookups. It connects when a fetch is first out of range.
     client: Option<Client>,
     partitions: HashMap<PartitionKey, Partition>,
     tombstones: MissedTombstones,
-    /// The position of the partition that comes first in the next request.
+    /// The index of the partition that comes first in the next fetch request.
     first: usize,
     /// When the last fetch was sent.
     asked_at: Instant,
@@ -190,7 +194,8 @@ impl Fetcher {
         if let Some(connection) = &mut self.connection
             && !connection.wait_until_ready().await
         {
-            // The source may have restarted with a shorter log, which new cursors would notice.
+            // Drop the cursors, so that new ones verify the source, which may have restarted with a
+            // shorter log.
             self.connection = None;
             self.partitions.clear();
         }
@@ -212,7 +217,7 @@ impl Fetcher {
         }
         let is_fresh = |it: &Arc<Assignment>| it.at.elapsed() < METADATA_AGE_MAX;
         drop(self.assignments.wait_for(is_fresh).await?);
-        // A response has either the id or the name of a topic.
+        // Key by both topic id and name, since a response has only one of them.
         let mut answers = HashMap::new();
         for topic in &response.responses {
             for data in &topic.partitions {
@@ -240,19 +245,20 @@ impl Fetcher {
             }
             self.partitions.insert(key, partition);
         }
-        // The source fills a response in order, and only the first partition with records may
-        // exceed the limits. So the next request starts after the last one served, or one later.
+        // Rotate the partitions: the source fills a response in order, and only the first partition
+        // with records may exceed the limits. Start after the last one served, or advance by one.
         self.first += if served == all.len() { 1 } else { served };
         Ok(())
     }
 
-    /// The partitions to fetch, with their offsets.
+    /// Opens cursors where needed, and returns the partitions to fetch with their offsets.
     async fn prepare<'a>(&mut self, all: &'a [Assigned]) -> Vec<(&'a Assigned, i64)> {
         let mut before = std::mem::take(&mut self.partitions);
         let mut wanted = Vec::with_capacity(all.len());
         self.first %= all.len().max(1);
-        // The source may restart between two connections. During a pause, it may also move a
-        // leadership away and back, which only leader epochs would show.
+        // Verify again after a reconnect, since the source may have restarted. Without leader
+        // epochs, also verify after a long pause, in which leadership may have moved away and back
+        // unnoticed.
         let is_connected = self
             .connection
             .as_ref()
@@ -314,7 +320,8 @@ impl Fetcher {
             .with_max_bytes(FETCH_BYTES_MAX)
             .with_isolation_level(1)
             .with_topics(topics.collect());
-        // Version 13 names topics by id, so it cannot read one that was created again.
+        // Prefer version 13, which names topics by id and so cannot read a recreated topic by
+        // mistake.
         let has_ids = wanted.iter().all(|(it, _)| !it.source_topic_id.is_nil());
         let mut connection = match self.connection.take().filter(Connection::is_in_session) {
             Some(connection) => connection,
@@ -378,14 +385,14 @@ impl Fetcher {
                 .record(&self.link, assigned.topic(), view, backlog, batches)
                 .await?;
         }
-        // A forced promotion stops the mirror and then takes its end. With a slow source, the
-        // assignment outlives that stop by seconds.
+        // Recheck that the mirror is active. A forced promotion stops it and then reads its end
+        // offset, and with a slow source the assignment stays in use for seconds after that.
         if !self.link.is_active(assigned.key().topic_id) {
             partition.retry_at = Some(Instant::now() + RETRY_BACKOFF);
             return Ok(());
         }
-        // Another leader or fetcher has appended records that this cursor has not verified. The
-        // shard would reject the first of these batches, but could accept a later one.
+        // Fail if another leader or fetcher has appended records that this cursor has not verified.
+        // The shard would reject the first of the new batches, but could accept a later one.
         if view.reader().log_end_offset() > end {
             return Err(UNCOMMITTED.into());
         }
@@ -413,7 +420,8 @@ impl Fetcher {
             view.publish_source_end(end);
             self.follow_start_offset(assigned, partition, data.log_start_offset);
         }
-        // A retry that gets only as far as the last one must not look like a recovery.
+        // Clear the failure only on real progress, not when a retry merely gets as far as the last
+        // attempt.
         let is_at_end =
             partition.uncommitted.is_empty() && cursor.fetch_offset() >= data.last_stable_offset;
         if has_appended || was_verified && is_at_end {
@@ -466,7 +474,7 @@ impl Fetcher {
         Ok(cursor.out_of_range(start, end))
     }
 
-    /// Deletes what the source has deleted, if the mirror's rule asks for that.
+    /// Advances the mirror's start offset to the source's, if the mirror's rule requests that.
     fn follow_start_offset(&self, assigned: &Assigned, partition: &mut Partition, start: i64) {
         let view = assigned.handle.view();
         let start = start.min(view.high_watermark());

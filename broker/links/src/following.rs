@@ -1,4 +1,4 @@
-//! Keeps the configs of a link's mirrors as [`topic_configs`] decides them.
+//! Keeps the configs of a link's mirrors up to date, as planned by [`topic_configs`].
 
 use std::collections::BTreeMap;
 
@@ -12,20 +12,21 @@ use crate::board::{Failure, Report};
 use crate::link::{Error, Link, Mirrored, topics_by_name};
 use crate::topic_configs::{self, Layers, Phase};
 
-/// The mirrors of one round. More of them take turns, which bounds the load on the source.
+/// The maximum number of mirrors per round. Larger sets are rotated, to bound the load on the
+/// source.
 const MIRRORS_MAX: usize = 500;
 /// The most warnings about configs that a link's status lists.
 const WARNINGS_MAX: usize = 20;
 
 #[derive(Default)]
 pub struct Following {
-    /// The position of the mirror that comes first in the next round.
+    /// The index of the mirror that comes first in the next round.
     first: usize,
     warnings: BTreeMap<Uuid, Vec<String>>,
 }
 
 impl Following {
-    /// `metadata` has all topics of the source.
+    /// Updates the configs of the next set of mirrors. `metadata` has all topics of the source.
     pub async fn round(
         &mut self,
         link: &Link,
@@ -50,7 +51,8 @@ impl Following {
         );
         for mirrored @ Mirrored { topic, mirror } in due {
             let name = mirrored.source_name();
-            // The leaders of the mirror report the error of another cluster or topic.
+            // Ignore a mismatched source cluster or topic here, since the mirror's partition
+            // leaders report it.
             let checked = link.check_source(mirrored, metadata, found.get(name).copied());
             let entries = match checked.await {
                 Ok(_) => described.get(name),
@@ -87,7 +89,8 @@ impl Following {
             let update = MirrorUpdate::new(topic, plan.configs, plan.managed);
             match link.node.update_mirror(update).await {
                 Ok(()) => logging::info!(topic = topic.name, "updated the configs of a mirror"),
-                // The next round starts from the change that came in between.
+                // Ignore a conflict with a concurrent change. The next round starts from the new
+                // configs.
                 Err(_) if has_changed(link, mirrored) => {}
                 Err(refusal) => {
                     let failure = Failure::of_topic(&topic.name, refusal.message);

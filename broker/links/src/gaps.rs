@@ -1,5 +1,5 @@
-//! Records, shows and accepts the gaps of a link: records or tombstones that were gone before a
-//! mirror or an export had copied them. The metadata stores them.
+//! Records, shows and accepts a link's gaps: records or tombstones that were removed before a
+//! mirror or an export copied them. Gaps are stored in the cluster metadata.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,10 +13,10 @@ use uuid::Uuid;
 use crate::board::Failure;
 use crate::link::{Error, Link, Links};
 
-/// The most gaps that a status describes.
+/// The maximum number of gaps that a status lists individually.
 const WARNINGS_MAX: usize = 20;
 
-/// A gap that nobody has accepted.
+/// A gap that no operator has accepted yet.
 #[derive(Clone)]
 pub struct OpenGap {
     pub topic: String,
@@ -65,14 +65,15 @@ impl OpenGap {
     }
 }
 
-/// The offsets whose tombstones a mirror needs after an outage. `seen_end` is the source's end at
-/// this broker's last fetch. A mirror that is past it had another leader, and no outage.
+/// The offsets written during an outage, whose tombstones the mirror needs. `seen_end` is the
+/// source's end at this broker's last fetch. A mirror past it had another leader, and thus no
+/// outage.
 pub fn written_in_outage(mirror: Range<i64>, seen_end: i64, source_end: i64) -> Option<Range<i64>> {
     let is_behind = !mirror.is_empty() && mirror.end <= seen_end && mirror.end < source_end;
     is_behind.then_some(mirror.end..source_end)
 }
 
-/// Must succeed before a task moves past the gap.
+/// Stores a gap in the metadata and logs it. This must succeed before a task moves past the gap.
 pub async fn record(link: &Link, gap: OpenGap) -> Result<(), Error> {
     let added = GapChange::Add {
         partition: gap.partition,
@@ -109,7 +110,7 @@ async fn change(
     done.map_err(|refusal| format!("a gap cannot be stored: {}", refusal.message))
 }
 
-/// The gaps of a link's mirrors, and of the topics that it still exports.
+/// The unaccepted gaps of a link's mirrors, and of the topics that it still exports.
 pub fn open(node: &Node, name: &str, link: Option<&Link>) -> Vec<OpenGap> {
     let is_exported = |topic: &str| link.is_some_and(|it| it.config.export.contains(topic));
     node.controller.read(|image| {
@@ -144,7 +145,8 @@ impl Links {
         open(node, link, self.get(link).as_deref()).len()
     }
 
-    /// Ends the warnings about a link's gaps, in one topic or in all. Returns what they were.
+    /// Accepts a link's gaps in one topic or in all, which clears their warnings. Returns their
+    /// descriptions.
     pub async fn accept_gaps(
         &self,
         node: &Arc<Node>,

@@ -9,7 +9,8 @@
 //! | `gaps` | with the mirror or export | in the metadata |
 //! | `alert` | the leader of `__link_alerts` | in that topic |
 //!
-//! Any task can therefore be aborted at any point, and another broker can take over.
+//! No task keeps its position only in memory, so any can be aborted at any point and resumed by
+//! another broker.
 //!
 //! The path of a mirrored record:
 //!

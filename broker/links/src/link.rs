@@ -20,7 +20,7 @@ use uuid::Uuid;
 use crate::board::{Board, Failure, Reporter, lock};
 use crate::config::LinkConfig;
 
-/// Errors are only shown and retried, so their types do not matter.
+/// The error of a link's task. It is only displayed and retried, so its type does not matter.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The offsets that this broker knows to be copies of the source's, by group and local partition.
@@ -33,7 +33,7 @@ pub const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 pub struct Links {
     pub(crate) by_name: Mutex<BTreeMap<String, Arc<Link>>>,
     pub(crate) problem: Mutex<Option<String>>,
-    /// Reaches this cluster's Kafka APIs while the broker runs.
+    /// The transport to this cluster's own Kafka APIs; `None` while the broker starts or stops.
     pub(crate) transport: Mutex<Option<Arc<dyn Transport>>>,
 }
 
@@ -42,7 +42,8 @@ impl Links {
         lock(&self.by_name).get(name).cloned()
     }
 
-    /// For work on a mirror whose link may no longer be configured.
+    /// Connects a client to this cluster, for work on a mirror whose link may no longer be
+    /// configured.
     pub(crate) async fn connect_locally(&self) -> Result<Client, Error> {
         let transport = lock(&self.transport).clone();
         let transport = transport.ok_or("the broker is starting or stopping")?;
@@ -55,7 +56,7 @@ impl Links {
             .map_or_else(Vec::new, |link| link.config.notify.clone())
     }
 
-    /// The errors that keep the links file from being reloaded.
+    /// The errors of the last failed reload of the links file; `None` once a reload succeeds.
     pub fn problem(&self) -> Option<String> {
         lock(&self.problem).clone()
     }
@@ -65,10 +66,11 @@ pub struct Link {
     pub name: String,
     pub config: LinkConfig,
     pub node: Arc<Node>,
-    /// Reaches this cluster's Kafka APIs.
+    /// The transport to this cluster's own Kafka APIs.
     pub transport: Arc<dyn Transport>,
     pub board: Arc<Board>,
-    /// Held while offsets are copied, so that an older copy cannot follow that of a promotion.
+    /// The group offsets copied so far. The lock is held while copying, so that an older periodic
+    /// copy cannot overwrite a promotion's.
     pub copies: tokio::sync::Mutex<Copies>,
 }
 
@@ -104,7 +106,7 @@ impl Link {
         }
     }
 
-    /// Retries until the source answers. The client then reconnects by itself.
+    /// Connects to the source, retrying until it succeeds. The client then reconnects by itself.
     pub async fn connect_patiently(&self, reporter: &Reporter) -> Client {
         loop {
             match self.connect().await {
@@ -133,7 +135,8 @@ impl Link {
         })
     }
 
-    /// Stops a mirror for good. If the controller cannot be reached, the next round tries again.
+    /// Stops a mirror permanently, and returns the reason for its status. If the controller is
+    /// unreachable, the next round retries.
     pub async fn stop_mirror(&self, topic: &Topic, cause: &str) -> String {
         let reason = format!(
             "{cause}; the mirror has stopped and keeps its records. Delete it to mirror the topic \

@@ -1,6 +1,6 @@
 //! Copies the committed offsets of the source's consumer groups.
 //!
-//! Leader epochs are left out: a Java consumer would wait for this cluster to reach them.
+//! Leader epochs are not copied, because a Java consumer would wait for this cluster to reach them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,11 +14,11 @@ use crate::board::{Failure, Report};
 use crate::link::{Copies, Error, Link, Mirrored, count, offset_of, topics_by_name};
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The metadata that tells a copy from an offset that a client has committed here.
+/// The offset metadata that distinguishes a copied offset from one that a client committed here.
 const COPY_MARK: &str = "streamgauge-link";
 
 pub type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
-/// The local name and the end offsets of mirrors, by their name on the source.
+/// Each mirror's local name and end offsets, keyed by its topic name on the source.
 type Ends = BTreeMap<String, (String, Vec<i64>)>;
 
 #[derive(PartialEq, Eq)]
@@ -27,17 +27,18 @@ pub enum Copied {
     HasMembersHere,
 }
 
-/// Who has committed an offset here.
+/// Whether a local committed offset was copied by the link or committed by a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     Copy,
     Client,
-    /// It has a client's metadata, as a copy may have, and predates this broker's copies.
+    /// The offset has custom metadata, which copies preserve, and predates the copies that this
+    /// broker knows.
     Unknown,
 }
 
 pub async fn run(link: &Link) {
-    // Another controller may have copied offsets since this one last did.
+    // Forget the known copies, since another controller may have copied offsets in the meantime.
     link.copies.lock().await.clear();
     let reporter = link.board.reporter();
     let mut source = link.connect_patiently(&reporter).await;
@@ -61,7 +62,8 @@ async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
     for mirrored @ Mirrored { topic, .. } in &mirrors {
         let name = mirrored.source_name();
         let found = topics.get(name).copied();
-        // The leaders of the mirror report this error.
+        // Skip a mismatched source silently, since the mirror's partition leaders report that
+        // error.
         if link.check_source(mirrored, &metadata, found).await.is_ok() {
             let all = 0..count(&topic.partitions);
             match local
@@ -122,8 +124,8 @@ pub fn is_copied(link: &Link, group: &ListedGroup) -> bool {
     has_offsets(group) && link.config.copies_group(&group.group)
 }
 
-/// Whether a promotion moves the group's position. A start offset has no metadata that could mark
-/// it as a copy, so it is copied only then.
+/// True if a promotion copies the group's position. Share groups are copied only then, because a
+/// start offset has no metadata to mark it as a copy.
 pub fn is_moved(link: &Link, group: &ListedGroup) -> bool {
     (has_offsets(group) || is_share(group)) && link.config.copies_group(&group.group)
 }
@@ -132,12 +134,12 @@ pub fn is_share(group: &ListedGroup) -> bool {
     group.protocol_type == "share"
 }
 
-/// Share groups and those of Kafka Connect's workers have no committed offsets.
+/// True if the group's type has committed offsets, unlike share groups and Kafka Connect's workers.
 pub fn has_offsets(group: &ListedGroup) -> bool {
     matches!(&*group.protocol_type, "" | "consumer" | "streams")
 }
 
-/// Commits those of a group's offsets on the source that belong to the topics in `ends`.
+/// Copies a group's `committed` source offsets to this cluster, for the mirrors in `ends`.
 async fn copy(
     local: &mut Client,
     copies: &mut Copies,
@@ -164,7 +166,7 @@ async fn copy(
     commit(local, copies, group, &changes).await
 }
 
-/// Commits copies for a group, and remembers them.
+/// Commits copied offsets for a local group, and records them in `copies`.
 pub async fn commit(
     local: &mut Client,
     copies: &mut Copies,
@@ -174,7 +176,7 @@ pub async fn commit(
     if changes.is_empty() {
         return Ok(Copied::Done);
     }
-    // A commit that fails or is cancelled may take effect all the same.
+    // Forget the old copies first, since a commit that fails or is cancelled may still take effect.
     let known = copies.entry(group.to_owned()).or_default();
     let before = Vec::from_iter(changes.iter().filter_map(|(id, _)| known.remove_entry(id)));
     match local.commit_offsets(group, changes).await {
@@ -214,7 +216,8 @@ pub fn origin(here: &CommittedOffset, last_copy: Option<&CommittedOffset>) -> Or
     }
 }
 
-/// The offset to commit here, if any. Past the mirror's end, a consumer would reset its position.
+/// The offset to commit locally, if any. It is capped at the mirror's `end`, past which a consumer
+/// would reset its position.
 pub fn decide(
     source: &CommittedOffset,
     here: Option<(&CommittedOffset, Origin)>,

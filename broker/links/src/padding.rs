@@ -1,8 +1,8 @@
-//! Padding: the batches without records that take the offsets which a mirror does not use.
+//! Padding: empty batches that fill the offsets at which a mirror has no records.
 //!
-//! It has no producer and no timestamp, so consumers skip it as they skip a batch that compaction
-//! has emptied. Two fields of its header, which readers ignore without a producer id, keep what the
-//! link needs to compare these offsets with the source later:
+//! Padding has no producer and no timestamp, so consumers skip it like a batch that compaction has
+//! emptied. Two header fields, which readers ignore without a producer id, store what the link
+//! needs to compare these offsets with the source later:
 //!
 //! ```text
 //! producer epoch   the cause: -1 unknown, 0 transactions, 1 compaction, 2 deletion
@@ -20,11 +20,13 @@ use streamgauge_protocol::batch::{BatchError, BatchHeader};
 pub(crate) enum Cause {
     /// Release f1dc039e stored no cause.
     Unknown = NO_PRODUCER_EPOCH as isize,
-    /// The source has markers and aborted records there.
+    /// The source has transaction markers and aborted records at these offsets.
     Transactions = 0,
-    /// The source skipped them. Another of its replicas may not have compacted them yet.
+    /// The source's response skipped these offsets. Another of its replicas may not have compacted
+    /// them yet.
     Compaction = 1,
-    /// They were below the source's start. Another of its replicas may still have them.
+    /// These offsets were below the source's start offset. Another of its replicas may still have
+    /// them.
     Deletion = 2,
 }
 
@@ -56,7 +58,8 @@ impl Padding {
         Some(Padding {
             cause: cause.unwrap_or(Cause::Unknown),
             aborted_from: match header.base_sequence {
-                // The distance did not fit, so the transaction may have begun anywhere.
+                // The distance overflowed the field, so the transaction may have begun at any
+                // offset.
                 i32::MAX => Some(0),
                 distance @ 1.. => Some(header.base_offset - i64::from(distance)),
                 _ => None,

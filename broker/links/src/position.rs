@@ -1,10 +1,10 @@
-//! The position of an export, without I/O or a clock: where it continues, and since when it may
-//! have missed tombstones.
+//! The position of an export: where it resumes, and since when it may have missed tombstones. This
+//! module does no I/O and reads no clock.
 //!
-//! The source stores it as the offsets of a group. Their metadata is the target's topic id and the
-//! time at which the export was last complete, as in `q1Sh-9_ISia_zwGINzRvyQ 1767268800000`. For
-//! the results of a job, the two numbers of [`Oldest`] follow. A cluster that was restored from
-//! the remote store adds its epoch, as in `epoch=1-5f0c9d27a1b3e864`.
+//! The source stores the position as a group's committed offsets. Their metadata is the target's
+//! topic id and the time at which the export was last complete, as in `q1Sh-9_ISia_zwGINzRvyQ
+//! 1767268800000`. For the results of a job, the two numbers of [`Oldest`] follow. A cluster that
+//! was restored from the remote store adds its epoch, as in `epoch=1-5f0c9d27a1b3e864`.
 
 use std::collections::BTreeMap;
 
@@ -21,24 +21,25 @@ const EPOCH_PREFIX: &str = "epoch=";
 pub struct Position {
     /// The next local offset to export, by partition.
     pub offsets: Vec<i64>,
-    /// True if the source has no position.
+    /// True if the source has no committed position for this export.
     pub is_new: bool,
-    /// Only for a topic that ages by write time.
+    /// The oldest record at its export. Tracked only for a topic whose retention uses write time.
     pub oldest: Option<Oldest>,
-    /// True if a restore lies between the commit and this cluster. The offsets may then stand for
-    /// other records, even if they are below the local end.
+    /// True if the position was committed in another restore epoch than this cluster's. Its offsets
+    /// may then refer to other records, even if they are below the local end.
     pub is_of_other_epoch: bool,
-    /// `None` unless this cluster was restored.
+    /// This cluster's restore epoch; `None` unless it was restored.
     epoch: Option<Epoch>,
     target_id: String,
-    /// All records that were committed here at this time have been exported. 0 if unknown.
+    /// The time up to which all locally committed records have been exported; 0 if unknown.
     complete_at_ms: i64,
-    /// A time, and the end offsets that make the export complete up to it.
+    /// A time, and the end offsets at that time. Reaching them advances `complete_at_ms` to it.
     goal: Option<(i64, Vec<i64>)>,
 }
 
 impl Position {
-    /// `starts` are the local log start offsets. `None` if the first offsets are unknown.
+    /// Restores the position from the source's `committed` offsets. `starts` are the local log
+    /// start offsets. Returns `None` if it is unknown where a new export must begin.
     pub fn resume(
         target: &Target,
         mut committed: BTreeMap<TopicPartition, CommittedOffset>,
@@ -57,7 +58,8 @@ impl Position {
         let (firsts, new_at_ms) = match &target.overlap {
             Overlap::Below(ends) => (&ends[..], 0),
             Overlap::Unknown if is_new => return None,
-            // Compaction removes a key's records before its tombstone.
+            // A new export has missed no tombstones, since compaction removes a key's records
+            // before its tombstone.
             Overlap::None if is_new => (starts, now_ms),
             Overlap::None | Overlap::Unknown => (&[][..], 0),
         };
@@ -100,8 +102,9 @@ impl Position {
         )
     }
 
-    /// Takes the local end offsets as of `at_ms` or later. Returns true if the export has caught up
-    /// with them, or with earlier ones: under a steady load, it may never be at the very end.
+    /// Updates `complete_at_ms` from the local end offsets as of `at_ms` or later. Returns true if
+    /// the export has reached them or an earlier sample, since under steady load it may never be at
+    /// the end.
     pub fn compare_with(&mut self, ends: Vec<i64>, at_ms: i64) -> bool {
         if self.lag(&ends) == 0 {
             (self.complete_at_ms, self.goal) = (at_ms, None);
@@ -122,13 +125,15 @@ impl Position {
         lags.map(|(end, offset)| (end - offset).max(0)).sum()
     }
 
-    /// A tombstone stays for at least `delete.retention.ms` after its commit.
+    /// True if the export was last complete at least `delete.retention.ms` ago, which is how long a
+    /// tombstone is guaranteed to stay.
     pub fn may_miss_tombstones(&self, delete_retention_ms: i64, now_ms: i64) -> bool {
         now_ms.saturating_sub(self.complete_at_ms) >= delete_retention_ms
     }
 }
 
-/// `None` for offsets that an earlier release or an operator has committed.
+/// Parses the target id and the time from offset metadata. `None` for offsets that an earlier
+/// release or an operator has committed.
 fn parse(metadata: &str) -> Option<(&str, i64)> {
     let mut fields = metadata.split(' ');
     Some((fields.next()?, fields.next()?.parse().ok()?))

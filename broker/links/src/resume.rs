@@ -13,11 +13,12 @@ use streamgauge_replica::shard::tiers::Wanted;
 use crate::cursor::{Cursor, CursorError, LocalBatches};
 use crate::link::Error;
 
-/// As much as a fetch asks for. One partition is read at a time.
+/// The same as a fetch's limit per partition. Only one partition is read at a time.
 const READ_BYTES_MAX: usize = 2 << 20;
 
-/// The mirror's batches that the cursor compares next. All that it has copied must be committed.
-/// Does not wait for the remote store, since the fetcher's other partitions would wait too.
+/// Reads the mirror's batches that the cursor compares next. Everything that the cursor has copied
+/// must be committed. Does not wait for the remote store, which would delay the fetcher's other
+/// partitions.
 pub async fn read_own(cursor: &Cursor, mirror: &PartitionHandle) -> Result<LocalBatches, Error> {
     let view = mirror.view();
     let (log_start_offset, end) = (view.log_start_offset(), cursor.next_offset());
@@ -40,7 +41,7 @@ pub async fn read_own(cursor: &Cursor, mirror: &PartitionHandle) -> Result<Local
     })
 }
 
-/// Calls [`Cursor::resume`].
+/// Calls [`Cursor::resume`], on a blocking thread if any batch is compressed.
 pub async fn resume(
     mut cursor: Cursor,
     data: &PartitionData,

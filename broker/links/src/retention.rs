@@ -1,8 +1,9 @@
-//! Applies retention to the mirrors that take it from their source, on each partition's leader.
+//! Applies retention to mirrors that inherit their retention configs from the source. It runs on
+//! each partition's leader.
 //!
-//! The log's own retention is off for them (`Mirror::defers_retention`): the source's may have
-//! been raised while the link was down. A record is deleted once it has expired here and the
-//! source has deleted it too.
+//! The log's own retention is disabled for these mirrors (`Mirror::defers_retention`), because the
+//! source's may have been raised while the link was down. A record is deleted once it has expired
+//! here and the source has deleted it too.
 
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ pub async fn run(link: &Link) {
     }
 }
 
-/// Goes through all mirrors, and returns the last error.
+/// Applies retention to all mirrored partitions that this broker leads. Returns the last error.
 async fn round(link: &Link) -> Result<(), Error> {
     let led = Vec::from_iter(link.active_mirrors().into_iter().filter_map(|mirrored| {
         let topic = link.node.topics.by_id(mirrored.topic.topic_id)?;
@@ -79,7 +80,7 @@ async fn round(link: &Link) -> Result<(), Error> {
     outcome
 }
 
-/// The limit of a retention config that the link applies.
+/// The value of retention config `name`, if the link rather than the log enforces it.
 fn deferred(Mirrored { topic, mirror }: &Mirrored, name: &str) -> Option<u64> {
     let value = topic.configs.get(name)?;
     limit(value).filter(|_| mirror.defers_retention(topic, name))
@@ -107,7 +108,8 @@ async fn expire(
         };
         let topic = link.node.topics.by_id(mirrored.topic.topic_id);
         let first_kept = if topic.is_some_and(|it| it.config().ages_by_write_time) {
-            // An upload follows the write, so this keeps no less than the write times would.
+            // Use upload times for remote data. An upload follows the write, so this never deletes
+            // too early.
             let remote = view.reader().active_remote();
             let mut extents = remote.iter().flat_map(|it| &it.extents);
             let uploaded = extents.find(|it| it.uploaded_ms >= oldest_ms);

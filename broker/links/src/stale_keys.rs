@@ -15,13 +15,14 @@ use streamgauge_protocol::batch::RecordRef;
 use crate::link::{Error, Link, offset_of};
 use crate::target;
 
-/// The most memory for the keys of one partition.
+/// The memory limit for the keys of one partition.
 const KEYS_BYTES_MAX: usize = 32 << 20;
-/// What a key takes in the map besides its own bytes.
+/// The map's overhead per key, in addition to the key's bytes.
 const ENTRY_BYTES: usize = 96;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 const POLL_WAIT: Duration = Duration::from_millis(250);
-/// Compaction may replace a record by one past the end of a pass. The next pass finds that one.
+/// The number of passes over the local partition. Compaction may replace a record by one beyond the
+/// end of a pass, which the next pass then finds.
 const LOCAL_PASSES: usize = 3;
 
 /// Keys with a value, and the producer id of each one's last record.
@@ -35,7 +36,7 @@ impl Keys {
     fn apply(&mut self, record: &RecordRef<'_>, producer_id: i64) {
         self.remove(record, producer_id);
         if let (Some(key), Some(_)) = (record.key, record.value) {
-            // A copy does not keep the whole batch alive.
+            // Copy the key, since a slice would keep the whole batch in memory.
             self.producers
                 .insert(Bytes::copy_from_slice(key), producer_id);
             self.bytes += key.len() + ENTRY_BYTES;
@@ -49,8 +50,8 @@ impl Keys {
     }
 }
 
-/// The keys of `target` that have no record in `local`, not even a tombstone. `None` if the target
-/// has too many keys to tell.
+/// The keys of `target` that have no record in `local`, not even a tombstone. `None` if the
+/// target's keys exceed `KEYS_BYTES_MAX`.
 pub async fn find(
     link: &Link,
     local: &TopicPartition,
@@ -82,7 +83,8 @@ async fn open(client: Client, partition: &TopicPartition) -> Result<Consumer, Cl
     Ok(consumer)
 }
 
-/// Reads up to the high watermark, since the marker of the last transaction may come late.
+/// Applies `take` to a partition's records up to the high watermark, since the last transaction's
+/// marker may arrive late. `None` if the keys exceed `KEYS_BYTES_MAX`.
 async fn read(
     consumer: &mut Consumer,
     partition: &TopicPartition,

@@ -1,4 +1,4 @@
-//! The status of the cluster's links, put together from the part that each broker runs.
+//! The status of the cluster's links, merged from the partial status of each broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,14 +17,15 @@ use crate::gaps;
 use crate::link::{Links, Mirrored, count};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A partition fails if the source has not answered for it in this time.
+/// A mirrored partition counts as failing after this long without a fetch response from the source.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// The same under a quota. Kafka never serves a batch that exceeds the quota of a whole window.
+/// Replaces `SILENCE_MAX` while a quota throttles the link. Kafka never serves a batch that exceeds
+/// the quota of a whole window.
 const THROTTLED_SILENCE_MAX: Duration = Duration::from_mins(15);
-/// The most errors that a status lists.
+/// The maximum number of errors that a status lists.
 const ERRORS_MAX: usize = 20;
 
-/// In the order of severity.
+/// The state of a link or one of its topics, in ascending order of severity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
@@ -45,7 +46,7 @@ impl std::fmt::Display for State {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LinkStatus {
     pub name: String,
-    /// The bootstrap servers; empty if only mirrors are left of the link.
+    /// The source's bootstrap servers; empty if the link was removed but its mirrors remain.
     pub source: String,
     pub state: State,
     pub lag: Option<i64>,
@@ -101,8 +102,8 @@ impl Part {
         self.reports.iter().flat_map(|report| &report.failures)
     }
 
-    /// The partitions with a verified fetch of at most this age. For a broker that sends no ages,
-    /// the limit is [`SILENCE_MAX`].
+    /// The partitions whose last verified fetch is at most `age_max` old. For a broker that sends
+    /// no ages, the limit is [`SILENCE_MAX`].
     fn verified_within(&self, age_max: Duration) -> Vec<(String, i32)> {
         let mut verified = Vec::new();
         for (topic, partitions) in &self.partitions {
@@ -138,12 +139,12 @@ impl Part {
     }
 }
 
-/// `None` if any lag is unknown.
+/// The sum of the lags; `None` if any is unknown.
 fn total(mut lags: impl Iterator<Item = Option<i64>>) -> Option<i64> {
     lags.try_fold(0, |sum: i64, lag| Some(sum.saturating_add(lag?)))
 }
 
-/// This broker's parts, by link.
+/// The status of this broker's tasks for each link, keyed by link name.
 pub fn here(node: &Node, links: &Links) -> BTreeMap<String, Part> {
     let configured = lock(&links.by_name).clone();
     let mut parts = BTreeMap::new();
@@ -239,7 +240,7 @@ pub fn serve(node: &Node, links: &Links) -> Bytes {
         .into()
 }
 
-/// The parts of the other brokers that answer, by link.
+/// Requests the other brokers' status of each link. Brokers that do not respond are omitted.
 async fn of_others(node: &Node) -> Vec<BTreeMap<String, Part>> {
     let mut others = node.controller.read(|image| image.broker_ids());
     others.retain(|other| *other != node.id() && node.cluster.is_there(*other));
@@ -253,14 +254,15 @@ async fn of_others(node: &Node) -> Vec<BTreeMap<String, Part>> {
     answers.await.into_iter().flatten().collect()
 }
 
-/// The mirrored partitions whose leaders have sent a fetch since that time, and have found that the
-/// source's log continues theirs.
+/// The mirrored partitions whose leaders have sent a fetch after `since`, and have verified that
+/// the source's log continues theirs.
 pub(crate) async fn verified_since(
     node: &Node,
     links: &Links,
     since: Instant,
 ) -> BTreeSet<(String, i32)> {
-    // The ages are taken later than this, so a slow answer cannot make a fetch look recent.
+    // Compute the limit before the brokers measure their ages, so that a slow response cannot make
+    // a fetch look recent.
     let age_max = since.elapsed();
     let mut brokers = vec![here(node, links)];
     brokers.extend(of_others(node).await);

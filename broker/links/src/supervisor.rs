@@ -28,7 +28,8 @@ enum Work {
     Export(String, Uuid),
 }
 
-/// Runs until it is aborted. `transport` reaches this cluster with the rights of a broker.
+/// Supervises the links until aborted. `transport` connects to this cluster with a broker's
+/// permissions.
 pub async fn run(
     links: Arc<Links>,
     configs: LinkConfigs,

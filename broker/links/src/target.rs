@@ -13,23 +13,24 @@ use uuid::Uuid;
 
 use crate::link::{Error, Link, count, refusal};
 
-/// The source may have to create the topics of its coordinators first.
+/// The timeout for an export's operations, which allows for the source creating its coordinators'
+/// topics first.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
 const TIMESTAMP_AFTER_MAX: &str = "message.timestamp.after.max.ms";
 
 pub struct Target {
     pub name: String,
-    /// Nil if the source has no topic ids.
+    /// The target's topic id; nil if the source has no topic ids.
     pub id: Uuid,
     pub overlap: Overlap,
 }
 
-/// The local records that the target had before the export.
+/// Which local records the target already had before the export began.
 pub enum Overlap {
     None,
-    /// The local topic was its mirror, and was promoted at these end offsets.
+    /// The local topic was a mirror of the target, and was promoted at these end offsets.
     Below(Vec<i64>),
-    /// The same, but an earlier release has not stored the offsets.
+    /// The local topic is a promoted mirror, but an earlier release did not store its end offsets.
     Unknown,
 }
 
@@ -66,20 +67,22 @@ impl Target {
         match find(source, &name).await? {
             None => create(link, source, (topic, topic_id), &name, partitions).await?,
             Some((_, present)) if present >= partitions => {}
-            // The clients of a promoted topic have moved here, and use its partitions already.
+            // Grow the target of a promoted mirror: its clients have moved here, and already use
+            // the new partitions.
             Some(_) if origin.is_some() => {
                 let grown = source.create_partitions(&name, partitions).await;
                 grown.map_err(|error| format!("{}: {error}", too_few(partitions)))?;
             }
             Some(_) => return Err(too_few(partitions).into()),
         }
-        // Waits for the leaders.
+        // List the offsets only to wait until all partitions have leaders.
         source
             .list_offsets(&name, 0..partitions, LATEST_TIMESTAMP, false)
             .await?;
         let found = find(source, &name).await?;
         let (id, _) = found.ok_or("it was deleted on the source")?;
-        // A topic that was created again has none of the mirrored records.
+        // Assume no overlap if the target was recreated, since it then has none of the mirrored
+        // records.
         let origin = origin.filter(|it| !are_different(it.source_topic_id, id));
         let overlap = match origin.as_ref().map(|it| &it.state) {
             Some(MirrorState::Promoted { source_ends }) => {
@@ -96,7 +99,7 @@ impl Target {
         Ok(found.is_some_and(|(id, _)| !are_different(id, self.id)))
     }
 
-    /// Adds the remedy to an error of a transaction.
+    /// Adds a remedy to a transaction's error if the source has rejected a timestamp.
     pub fn explain(&self, error: ClientError) -> Error {
         if error.code() != Some(ErrorCode::InvalidTimestamp) {
             return error.into();
@@ -112,7 +115,7 @@ impl Target {
     }
 }
 
-/// A nil id may stand for any topic.
+/// True if the topic ids are known to differ. A nil id matches any topic.
 fn are_different(one: Uuid, other: Uuid) -> bool {
     one != other && !one.is_nil() && !other.is_nil()
 }
@@ -121,7 +124,7 @@ fn too_few(partitions: i32) -> String {
     format!("it needs {partitions} partitions on the source; add them there")
 }
 
-/// The topic's id and its number of partitions.
+/// The id and partition count of a topic on the source; `None` if it does not exist.
 async fn find(source: &mut Client, name: &str) -> Result<Option<(Uuid, i32)>, Error> {
     let mut retry = Retry::within(OPERATION_TIMEOUT);
     let metadata = loop {
@@ -164,16 +167,18 @@ async fn create(
     };
     let handle = link.node.topics.by_id(topic_id);
     if (handle.as_ref()).is_some_and(|it| it.config().ages_by_newest_record) {
-        // By any other clock, such a short retention time would delete valid rows.
+        // Disable retention on the target: the local time is relative to the newest record, and by
+        // any other clock it is so short that it would delete valid rows.
         let retention = new.configs.iter_mut().filter(|it| it.0 == "retention.ms");
         retention.for_each(|(_, value)| "-1".clone_into(value));
     }
     let required = new.configs.len();
-    // Early results have the timestamp of their window's end. Kafka 3.5 lacks this config.
+    // Allow future timestamps, since early results have that of their window's end. This config is
+    // optional, because Kafka 3.5 lacks it.
     new.configs
         .push((TIMESTAMP_AFTER_MAX.to_owned(), i64::MAX.to_string()));
     if handle.is_some_and(|it| it.config().ages_by_write_time) {
-        // Only Streamgauge has this config.
+        // This config is optional too, because only Streamgauge has it.
         new.configs
             .push((RETENTION_CLOCK.to_owned(), "write".to_owned()));
     }

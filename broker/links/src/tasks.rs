@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use streamgauge_process::logging;
 use tokio::task::JoinSet;
 
-/// Dropping this aborts the tasks.
+/// The running tasks, by key. Dropping this aborts them.
 pub struct Tasks<K>(BTreeMap<K, JoinSet<()>>);
 
 impl<K: Ord + Clone> Tasks<K> {
@@ -13,7 +13,8 @@ impl<K: Ord + Clone> Tasks<K> {
         Tasks(BTreeMap::new())
     }
 
-    /// Aborts the tasks of other keys, and starts those that are missing or have ended.
+    /// Aborts the tasks whose key is not in `keys`, and starts those that are missing or have
+    /// ended.
     pub fn reconcile<F>(&mut self, keys: impl IntoIterator<Item = K>, start: impl Fn(K) -> F)
     where
         F: Future<Output = ()> + Send + 'static,

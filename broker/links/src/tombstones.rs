@@ -1,14 +1,15 @@
 //! Finds the tombstones that a source may have removed before its mirror had copied them.
 //!
-//! A leader that has made the last fetch knows how long an outage was. After a restart or a change
-//! of the leader, the mirror's newest record is a lower bound of that time. An idle topic has old
-//! records too, so a gap then also needs offsets that the source has compacted.
+//! A leader that made the last fetch itself can measure the length of an outage. After a restart or
+//! a leader change, the outage is taken to start at the mirror's newest record. An idle topic has
+//! old records too, so in that case a gap also requires offsets that the source has compacted.
 //!
-//! A mirror can also fall that far behind without an outage. Compacted offsets are then a gap.
+//! A mirror can also lag by more than `delete.retention.ms` without an outage. Compacted offsets
+//! then count as a gap.
 //!
 //! A tombstone's retention begins with the compaction that removes its key's earlier records. If
-//! the mirror has one of those, that was after the mirror's creation. So a mirror that is younger
-//! than the retention has missed nothing, however old its records are.
+//! the mirror has such a record, that compaction came after the mirror's creation. So a mirror that
+//! is younger than the retention has missed nothing, however old its records are.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -27,24 +28,26 @@ use crate::gaps::{self, OpenGap};
 use crate::link::{Error, Link};
 use crate::padding::is_compacted;
 
-/// A shorter time between two fetches is no outage, and a shorter lag causes no gap.
+/// The minimum time between two fetches that counts as an outage, and the minimum lag for a gap.
 const OUTAGE_MIN: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct MissedTombstones {
-    /// For each mirror that is catching up, the offsets that are a gap if any was compacted.
+    /// For each mirror that is catching up: the offsets that become a gap if any of them was
+    /// compacted.
     backlogs: HashMap<PartitionKey, Range<i64>>,
-    /// For each mirror of a compacted topic.
+    /// The lag of each mirrored partition of a compacted topic.
     lags: HashMap<PartitionKey, Lag>,
 }
 
-/// How far a mirror is behind its source, as far as one fetcher has seen it.
+/// How far a mirror is behind its source, as observed by one fetcher.
 #[derive(Default)]
 struct Lag {
     reached: Reached,
-    /// At the last fetch. A mirror that is past it has had another fetcher since.
+    /// The source's end offset at the last fetch. A mirror that is past it has had another fetcher
+    /// since.
     source_end: Option<i64>,
-    /// The end of the last gap. Otherwise each fetch of its offsets would store another one.
+    /// The end of the last stored gap, so that later fetches of its offsets do not store it again.
     reported_to: i64,
 }
 
@@ -53,7 +56,8 @@ impl Lag {
         Some(mirror_end) <= self.source_end
     }
 
-    /// Notes a fetch. True if the first offset of `backlog` may be older than the retention.
+    /// Records a fetch. Returns true if the first offset of `backlog` may be older than the
+    /// retention.
     fn is_overdue(&mut self, backlog: &Range<i64>, retention_ms: i64, at: Instant) -> bool {
         if !self.is_known(backlog.start) {
             self.reached = Reached::default();
@@ -69,8 +73,9 @@ impl Lag {
 }
 
 impl MissedTombstones {
-    /// Stores a gap if need be. Call it before a verified fetch is appended and published.
-    /// `backlog` goes from the mirror's end to the source's, and `batches` are its beginning.
+    /// Stores a gap if tombstones may have been missed. Call this before a verified fetch is
+    /// appended and published. `backlog` spans from the mirror's end to the source's, and `batches`
+    /// are its first batches.
     pub async fn record(
         &mut self,
         link: &Link,
@@ -156,7 +161,7 @@ fn is_young(link: &Link, key: PartitionKey) -> bool {
     known.is_some_and(|(age_ms, retention_ms)| age_ms < retention_ms)
 }
 
-/// `None` if the topic is not compacted.
+/// The topic's `delete.retention.ms`; `None` if it is not compacted.
 fn delete_retention_ms(link: &Link, key: PartitionKey) -> Option<i64> {
     let topic = link.node.topics.by_id(key.topic_id)?;
     let config = topic.config();

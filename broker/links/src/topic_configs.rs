@@ -1,7 +1,8 @@
-//! Decides a mirror's configs. The link's `configs` come first, then what an operator has changed
-//! on the mirror, then the values that are in force on the source.
+//! Computes a mirror's configs. In order of precedence, they come from the link's `configs`, from
+//! an operator's changes to the mirror, and from the effective values on the source.
 //!
-//! The metadata records what the link has set, so any other value is an operator's.
+//! The metadata records the values that the link has set, so any other value was set by an
+//! operator.
 
 use streamgauge_client::admin::ConfigEntry;
 use streamgauge_cluster::cluster::node::Node;
@@ -11,8 +12,8 @@ use streamgauge_config::{
     inherited_value, is_job_setting, topic_definition,
 };
 
-/// These decide which records a mirror has. They are set even if both clusters have the same
-/// default, so that a change of this cluster's default does not affect the mirror.
+/// The configs that determine which records a mirror keeps. They are set even if both clusters have
+/// the same default, so that a change of this cluster's default does not affect the mirror.
 const ALWAYS_SET: [&str; 8] = [
     "cleanup.policy",
     "delete.retention.ms",
@@ -24,7 +25,8 @@ const ALWAYS_SET: [&str; 8] = [
     "retention.ms",
 ];
 
-/// A mirror is tiered or backed up only by the link's `configs` or by an operator.
+/// Configs that are never copied from the source: only the link's `configs` or an operator can
+/// enable tiering or backups for a mirror.
 const TIERING_SWITCHES: [&str; 4] = [
     "remote.log.copy.disable",
     "remote.log.delete.on.disable",
@@ -33,20 +35,21 @@ const TIERING_SWITCHES: [&str; 4] = [
 ];
 const REMOTE_ENABLE: &str = "remote.storage.enable";
 
-/// The defaults of the source's brokers for these suit only the source's disks.
+/// Configs whose broker defaults are not copied from the source, since they suit only its disks.
 const OF_TIERED_TOPICS: [&str; 3] = [
     "file.delete.delay.ms",
     "local.retention.bytes",
     "local.retention.ms",
 ];
 
-/// This is a promise to producers. On a mirror it could only stall the link.
+/// Copied only on promotion: it is a guarantee to producers, and on a mirror could only stall the
+/// link.
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// All that a mirror's configs depend on.
+/// The inputs from which a mirror's configs are computed.
 #[derive(Clone, Copy)]
 pub struct Layers<'a> {
-    /// `None` if the source does not describe the topic's configs.
+    /// The source topic's configs; `None` if the source does not describe them.
     pub source: Option<&'a [ConfigEntry]>,
     /// The `configs` of the link; `None` if no pattern matches the topic any more.
     pub link: Option<&'a ConfigMap>,
@@ -66,13 +69,13 @@ pub enum Phase {
 pub struct Plan {
     pub configs: ConfigMap,
     pub managed: Option<ManagedConfigs>,
-    /// A message for each config in which an operator's choice hides the source's value.
+    /// A message for each config in which an operator's value overrides the source's.
     pub overridden: Vec<String>,
     /// A message for each other config that differs from the source's.
     pub different: Vec<String>,
 }
 
-/// The values that a topic of this cluster has unless it sets others.
+/// This cluster's default values for topic configs.
 pub fn defaults(node: &Node) -> ConfigMap {
     node.controller.read(|image| {
         let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
@@ -96,8 +99,9 @@ pub fn plan(layers: Layers<'_>, phase: Phase) -> Plan {
         let is_in = |configs: &ConfigMap| configs.get(name) == Some(value);
         let is_managed = match layers.managed {
             Some(it) => is_in(&it.from_source) || is_in(&it.from_link),
-            // An earlier release copied these once, and an operator may have changed them since.
-            // Following the source must not delete records that the operator meant to keep.
+            // An earlier release copied configs only once, and an operator may have changed them
+            // since. So follow the source only where that deletes no records that the current value
+            // keeps.
             None => wanted
                 .get(name)
                 .is_some_and(|it| may_replace(name, value, it)),
@@ -137,8 +141,9 @@ pub fn plan(layers: Layers<'_>, phase: Phase) -> Plan {
     }
 }
 
-/// A tiered topic cannot be compacted. `compact` alone becomes the empty policy, since `delete`
-/// would remove records that the source keeps. Returns a warning if the policy has changed.
+/// Removes `compact` from the cleanup policy, since a tiered topic cannot be compacted. `compact`
+/// alone becomes the empty policy, as `delete` would remove records that the source keeps. Returns
+/// a warning if the policy has changed.
 fn leave_out_compaction(wanted: &mut ConfigMap) -> Option<String> {
     let policy = wanted.get_mut("cleanup.policy")?;
     let has = |name: &str| policy.split(',').any(|it| it.trim() == name);
@@ -153,7 +158,7 @@ fn leave_out_compaction(wanted: &mut ConfigMap) -> Option<String> {
     ))
 }
 
-/// The source's configs that a mirror sets, and a message for each that it cannot have.
+/// Selects the source's configs to set on a mirror, with a message for each one that is rejected.
 fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigMap, Vec<String>) {
     let (mut taken, mut left) = (ConfigMap::new(), Vec::new());
     for entry in entries {
@@ -200,7 +205,8 @@ fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigM
             _ => drop(taken.insert(name.to_owned(), text.clone())),
         }
     }
-    // The source keeps a job's results by their write time, and the mirror gets no job.
+    // The source retains a job's results by write time. The mirror has no job, so set that clock
+    // explicitly.
     let is_job = |it: &ConfigEntry| it.name == AGGREGATION && it.is_own;
     if entries.iter().any(is_job) {
         let clock = taken.entry(RETENTION_CLOCK.to_owned()).or_default();
@@ -215,7 +221,7 @@ fn parse(name: &str, text: &str) -> Option<ConfigValue> {
     topic_definition(name)?.definition.parse(text).ok()
 }
 
-/// The value of a numeric limit, of which a negative one means no limit.
+/// Parses a numeric limit. A negative number means no limit, and becomes `u64::MAX`.
 pub fn limit(text: &str) -> Option<u64> {
     let number: i64 = text.trim().parse().ok()?;
     Some(u64::try_from(number).unwrap_or(u64::MAX))

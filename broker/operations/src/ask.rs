@@ -7,7 +7,7 @@ use streamgauge_client::Client;
 
 use crate::error::OperationError;
 
-/// Fails with the broker's own reason if it refuses.
+/// Sends a request and returns the response body. An error status fails with the broker's message.
 pub async fn call_with(
     client: &mut Client,
     method: &str,
@@ -36,7 +36,7 @@ pub async fn items(client: &mut Client, list: &str) -> Result<Vec<Value>, Operat
     Ok(listed["items"].as_array().cloned().unwrap_or_default())
 }
 
-/// The named member of each of the [`items`].
+/// Returns the string field `member` of each of a list's [`items`].
 pub async fn names(
     client: &mut Client,
     list: &str,

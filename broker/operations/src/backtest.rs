@@ -1,4 +1,4 @@
-//! Evaluates alert rules on the results of the past, whether they are applied or not.
+//! Evaluates alert rules on past results, whether or not the rules have been applied.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -28,12 +28,12 @@ use crate::sources::Sources;
 
 const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
 const FETCH_BYTES_MAX: i32 = 4 << 20;
-/// A result is held as it was read, and by its group.
+/// Copies of each result in memory: one as it was read, and one in its group.
 const RESULT_COPIES: usize = 2;
-/// A state change is held as a record, parsed, in its episode and in the report.
+/// Memory factor for a state change, which is held raw, parsed, in its episode and in the report.
 const CHANGE_COPIES: usize = 8;
 
-/// Evaluates the rules of a declaration within `period`. More than `bytes_max` of results fail.
+/// Evaluates a declaration's rules over `period`. Fails if the results exceed `bytes_max`.
 pub async fn test(
     mut client: Client,
     declaration: &Declaration,
@@ -45,8 +45,8 @@ pub async fn test(
     let Some(rules) = plan.rules.clone() else {
         return Err(OperationError::Refused("there are no rules".to_owned()));
     };
-    // What came before has an influence on what is said at the beginning. For a table, that is all
-    // of its log.
+    // Start reading before the period, since earlier results affect the alerts at its beginning.
+    // For a table, read the whole log.
     let read_from = period.start.saturating_sub(rules.memory_ms()).max(0);
     let options = ConsumerOptions {
         fetch_bytes_max: FETCH_BYTES_MAX,
@@ -112,7 +112,7 @@ fn evaluate(
     let reserve = |bytes| memory.try_grow_to(in_steps(of_results + CHANGE_COPIES * bytes));
     let said = backtest_within(plan, past, until, reserve)?;
     let changes = said.iter().filter_map(|said| {
-        // We have written the records ourselves.
+        // Parse errors can be ignored, since the backtest itself wrote these records.
         let change = Change::read(Some(&said.key), Some(&said.value));
         change.ok().flatten()
     });
@@ -141,7 +141,7 @@ fn in_steps(bytes: usize) -> usize {
     bytes.next_multiple_of(1 << 20)
 }
 
-/// Compiles the rules for the results that there are.
+/// Compiles the rules against the existing job that writes their source topic.
 async fn compile(client: &mut Client, declaration: &Declaration) -> Result<Plan, OperationError> {
     let source = &declaration.from.topic;
     let configs = match client.describe_topic_configs(source).await {
@@ -168,7 +168,7 @@ async fn compile(client: &mut Client, declaration: &Declaration) -> Result<Plan,
     plan.map_err(OperationError::Invalid)
 }
 
-/// The end of the last window of which all results are there.
+/// Returns the end of the last window whose results the job has written completely.
 async fn reported_to(
     client: &mut Client,
     source: &str,
@@ -178,7 +178,7 @@ async fn reported_to(
     let job: JobStatus = ask::parse(&ask::call_with(client, "GET", &target, None).await?)?;
     let (merges, finality) = (job.merges.values(), rules.source().finality());
     let times = merges.map(|merge| {
-        // Only the reported time is held back by the delay of joins.
+        // Cap the watermark at the reported time, since only that includes the delay of joins.
         let watermark_ms = merge.watermark_ms.min(merge.reported_to_ms);
         finality.complete_to(watermark_ms, merge.reported_to_ms).1
     });
@@ -191,7 +191,7 @@ struct ReadResult {
     value: Option<Bytes>,
 }
 
-/// All results of windows that end between two times.
+/// Reads the results of all windows that end within `period`, with their memory reservation.
 async fn read(
     consumer: &mut Consumer,
     topic: &str,
@@ -217,7 +217,7 @@ async fn read(
         (results, bytes, memory) = blocking(move || {
             for of_partition in &fetched {
                 let _ = of_partition.visit(|_, record| {
-                    // A result has the last millisecond of its window.
+                    // A result's timestamp is the last millisecond of its window.
                     if !period.contains(&record.timestamp) {
                         return Ok(ControlFlow::Continue(()));
                     }
@@ -227,7 +227,7 @@ async fn read(
                         return Ok(ControlFlow::Break(()));
                     }
                     memory.try_grow_to(in_steps(RESULT_COPIES * bytes))?;
-                    // Slices would keep the whole batch.
+                    // Copy the bytes, since slices would keep the whole batch in memory.
                     results.push(ReadResult {
                         timestamp: record.timestamp,
                         key: record.key.map(Bytes::copy_from_slice),
@@ -261,16 +261,16 @@ pub struct Episode {
     pub labels: BTreeMap<String, String>,
     /// When the condition first held.
     pub pending_at: i64,
-    /// `None` if it did not hold for long enough.
+    /// When the alert fired. `None` if the condition did not hold for long enough.
     pub fired_at: Option<i64>,
-    /// `None` if the alert would still be up.
+    /// When the alert ended. `None` if it would still be active.
     pub ended_at: Option<i64>,
-    /// The value with which the alert fired; or that with which it became pending.
+    /// The value when the alert fired or, if it never fired, when it became pending.
     pub value: Value,
-    /// The value at the end, or the last one.
+    /// The value when the alert ended, or its latest value if it is still active.
     pub last_value: Value,
     pub summary: String,
-    /// Why it ended, if its rule does not say so.
+    /// Why the alert ended, if the rule's own condition did not end it.
     pub reason: Option<String>,
 }
 
@@ -294,7 +294,7 @@ impl Episode {
             && (self.pending_at >= from || self.ended_at.is_none_or(|it| it > from))
     }
 
-    /// For how long it fired between two times.
+    /// How long the alert was firing between `from` and `to`.
     fn firing_ms(&self, from: i64, to: i64) -> i64 {
         let fired_at = self.fired_at.unwrap_or(i64::MAX).max(from);
         let ended_at = self.ended_at.unwrap_or(to).min(to);
@@ -302,7 +302,7 @@ impl Episode {
     }
 }
 
-/// Puts the changes of each alert together, in the order in which the alerts began.
+/// Groups state changes into episodes, sorted by the time at which each became pending.
 fn episodes(changes: impl Iterator<Item = Change>) -> Vec<Episode> {
     let mut open: BTreeMap<(String, BTreeMap<String, String>), Episode> = BTreeMap::new();
     let mut over = Vec::new();
@@ -338,17 +338,17 @@ fn episodes(changes: impl Iterator<Item = Change>) -> Vec<Episode> {
     over
 }
 
-/// What there is to say of one rule.
+/// The backtest result of one rule.
 #[derive(Debug, Serialize)]
 pub struct Tested {
     pub alert: String,
     /// How often it would have fired.
     pub fired: usize,
-    /// For how long in all, over all groups.
+    /// The total firing time, summed over all groups.
     pub firing_ms: i64,
     /// How often it would have been pending without firing.
     pub pending_only: usize,
-    /// A rule about what is usual says nothing before this time.
+    /// For an anomaly rule: the end of its learning period, before which it cannot fire.
     pub learning_until: Option<i64>,
     pub alerts: Vec<Episode>,
 }
@@ -398,7 +398,7 @@ pub struct Report {
     #[serde(skip)]
     pub is_table: bool,
     pub rules: Vec<Tested>,
-    /// The rules that could not be evaluated on some results.
+    /// Warnings about rules that could not be evaluated on some results.
     pub warnings: Vec<Warning>,
 }
 

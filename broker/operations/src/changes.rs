@@ -17,7 +17,7 @@ use crate::topics::{StoredTopic, losses};
 
 pub use streamgauge_cluster::cluster::topic_changes::TopicChange;
 
-/// Bounds the time that the brokers take for one request, since they open each partition.
+/// Maximum partitions per request. It bounds the request's duration, as brokers open each one.
 const BATCH_PARTITIONS_MAX: i64 = 100;
 
 /// The result of applying a declaration.
@@ -142,7 +142,7 @@ impl Planned {
         }
     }
 
-    /// See [`differences`]. Configs are compared with the values in force.
+    /// Formats the change as a diff (see [`differences`]) against the config values in force.
     pub fn differences(&self) -> Vec<String> {
         let (change, before) = (&self.change, self.before.as_ref());
         let in_force = |name: &str| before?.in_force.get(name);
@@ -180,10 +180,10 @@ impl Planned {
     }
 }
 
-/// Stands for the differences of two texts that have none in their fields.
+/// The diff line shown when two declarations differ in text but not in any field.
 pub const SAME_FIELDS: &str = "  only comments, layout or the order of fields differ";
 
-/// An alert continues if its rule keeps its name and its labels.
+/// Describes the rules whose active alerts resolve because their name or labels are gone.
 fn ended_rules(old: &Declaration, new: &Declaration) -> Vec<String> {
     let labels = |rule: &Rule| {
         ConfigMap::from_iter(
@@ -251,9 +251,9 @@ fn new_topic(change: &TopicChange) -> NewTopic {
     }
 }
 
-/// Creates the new topics with which `changes` begin, up to [`BATCH_PARTITIONS_MAX`], and adds them
-/// to `created`. Returns how many changes it has looked at, which is at least one. The caller
-/// [submits](submit) those that remain singly, which gives their errors and waits for quotas.
+/// Creates the leading new topics of `changes` in batches, up to [`BATCH_PARTITIONS_MAX`], and adds
+/// them to `created`. Returns the number of changes examined, at least one. The caller
+/// [submits](submit) the remaining ones singly, which reports their errors and waits for quotas.
 pub async fn create_batch(
     client: &mut Client,
     changes: &[&TopicChange],
@@ -270,7 +270,8 @@ pub async fn create_batch(
         {
             break;
         }
-        // The controller binds a job to the topics that existed before the request.
+        // Put a job in a later request than its sources, since the controller binds it to the
+        // topics that existed before the request.
         let job = change
             .configs
             .get(AGGREGATION)
@@ -280,7 +281,7 @@ pub async fn create_batch(
             .filter_map(|it| Some(rounds.get(&*it.topic)? + 1))
             .max();
         let round = round.unwrap_or(0);
-        // A pattern may match any topic, so its job keeps its place among them.
+        // End the batch at a job with a pattern: it may match any topic, so its order matters.
         if job.is_some_and(|job| !job.topic_patterns().is_empty()) {
             break;
         }
@@ -305,7 +306,7 @@ pub async fn create_batch(
     Ok(rounds.len().max(1))
 }
 
-/// For each change, why it would be refused if it were the only one.
+/// Validates each change independently of the others, and returns its error, if any.
 pub async fn validate_each(
     client: &mut Client,
     changes: &[&TopicChange],
@@ -324,8 +325,8 @@ pub async fn validate_each(
     errors
 }
 
-/// For each change, why it would be refused after those before it. A broker without the route for
-/// that validates each against the present metadata.
+/// Validates each change as if the preceding ones were applied, and returns its error, if any. If
+/// the broker lacks that route, each change is validated against the current metadata.
 pub async fn validate(client: &mut Client, changes: &[&TopicChange]) -> Vec<Option<String>> {
     #[derive(Deserialize)]
     struct Validated {
@@ -344,7 +345,7 @@ pub async fn validate(client: &mut Client, changes: &[&TopicChange]) -> Vec<Opti
     Vec::from_iter(errors.map(|error| error.map(|it| streamgauge_client::without_code(&it))))
 }
 
-/// The jobs in their order, except that alert rules follow the jobs whose columns they name.
+/// Orders jobs as given, except that alert rules come after the jobs whose columns they use.
 pub fn in_apply_order(jobs: &[Declaration]) -> Vec<&Declaration> {
     let positions = BTreeMap::from_iter(
         jobs.iter()

@@ -12,14 +12,15 @@ use crate::error::OperationError;
 use crate::jobs::declaration_of;
 use crate::sources::Sources;
 
-/// A job, and the jobs that read its results directly or through others. Those that the caller may
-/// not describe are missing.
+/// A job, and the jobs that read its results directly or indirectly. Omits jobs that the caller may
+/// not describe.
 #[derive(Debug)]
 pub struct Dependents {
     topic: String,
-    /// The job itself first. A declaration is `None` if the caller may not read it.
+    /// Each job's name and declaration (`None` if the caller may not read it), the job itself
+    /// first.
     jobs: Vec<(String, Option<Declaration>)>,
-    /// The topics that lead to the job, on which the columns of its rows may depend.
+    /// The job's upstream topics, on which its columns may depend.
     sources: Sources,
 }
 
@@ -29,7 +30,7 @@ struct Listed {
 }
 
 impl Dependents {
-    /// Call this before the job is changed.
+    /// Finds the dependents of the job that writes `topic`. Call this before the job is changed.
     pub async fn of(client: &mut Client, topic: &str) -> Result<Dependents, OperationError> {
         let listed: Listed = ask::parse(&ask::call_with(client, "GET", "/api/jobs", None).await?)?;
         let mut others = Vec::new();
@@ -59,7 +60,7 @@ impl Dependents {
         })
     }
 
-    /// What follows if the job is paused or deleted, a line for each job or alert topic.
+    /// Describes the effects of pausing or deleting the job, one line per job or alert topic.
     pub fn on_stop(&self) -> Vec<String> {
         let notes = self.jobs.iter().filter_map(|(name, declaration)| {
             match declaration.as_ref().filter(|it| !it.rules.is_empty()) {
@@ -70,8 +71,9 @@ impl Dependents {
         notes.collect()
     }
 
-    /// What follows if the job gets the declaration `new`. `applied` are all declarations that are
-    /// applied with it. `replaces_results` says that a new version takes over.
+    /// Describes the effects of changing the job's declaration to `new`. `applied` holds all
+    /// declarations applied together with it. `replaces_results` is true if a new version takes
+    /// over.
     pub fn on_change(
         &self,
         new: &Declaration,
@@ -127,7 +129,7 @@ fn columns(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> Option<Vec
     Some(groups.chain(results).collect())
 }
 
-/// What no longer works in a job that reads the results of `source`.
+/// Describes what would break in `reader`, a job that reads the results of `source`.
 fn breaks(
     reader: &Declaration,
     source: &Declaration,

@@ -7,7 +7,7 @@ use streamgauge_common::yaml;
 /// The values of a document by their paths, such as `rules[Busy].for`, in the document's order.
 pub type Fields = Map<String, Value>;
 
-/// The fields that identify an item of a list, wherever it stands.
+/// The fields that identify a list item regardless of its position.
 const ITEM_NAMES: [&str; 3] = ["alert", "name", "title"];
 
 pub fn fields_of(text: &str) -> Fields {
@@ -48,7 +48,7 @@ fn flatten(path: &str, value: &Value, fields: &mut Fields) {
     }
 }
 
-/// A line with `-` for each old value, and one with `+` for each new one.
+/// Returns diff lines: `-` for each old value and `+` for each new one.
 pub fn differences(old: &Fields, new: &Fields) -> Vec<String> {
     let mut lines = Vec::new();
     for path in old

@@ -1,4 +1,4 @@
-//! Writes what a cluster has as declarations, of which `apply` finds each unchanged.
+//! Exports a cluster's topics, jobs and dashboards as declarations that `apply` finds unchanged.
 
 use std::collections::HashSet;
 
@@ -12,7 +12,7 @@ use crate::ask;
 use crate::error::OperationError;
 use crate::topics::StoredTopic;
 
-/// The schema registry creates its topic, which is not internal for Kafka's clients.
+/// The schema registry's topic, which Kafka's metadata does not mark as internal.
 const SCHEMAS_TOPIC: &str = "_schemas";
 
 pub struct Exported {
@@ -24,11 +24,11 @@ pub struct Exported {
 
 pub struct Export {
     pub declarations: Vec<Exported>,
-    /// The topics that a viewer sees over HTTP, but that the ACLs hide from it.
+    /// The topics that the caller can list over HTTP, but that the ACLs hide from its Kafka client.
     pub hidden: Vec<String>,
 }
 
-/// Leaves out internal topics and mirrors, which the brokers create.
+/// Exports all declarations, except for internal topics and mirrors, which the brokers create.
 pub async fn declarations(client: &mut Client) -> Result<Export, OperationError> {
     let seen = ask::items(client, "/api/topics").await?.into_iter();
     let (mirrors, others): (Vec<_>, Vec<_>) = seen.partition(|it| it["mirror_link"].is_string());
@@ -83,7 +83,7 @@ fn topic_text(name: &str, stored: &StoredTopic) -> String {
     )
 }
 
-/// The job as it was written. A second document has the configs that were altered since.
+/// The job's original text, plus a second YAML document for any configs altered since.
 fn job_text(name: &str, text: &str, stored: &StoredTopic) -> String {
     let Ok(job) = parse(text) else {
         return text.to_owned();
@@ -120,7 +120,7 @@ fn configs_text(configs: &ConfigMap) -> String {
     head.into_iter().chain(lines).collect()
 }
 
-/// A JSON string is a YAML scalar too.
+/// Formats a YAML scalar. Text that needs quotes is written as a JSON string, which is valid YAML.
 fn scalar(text: &str) -> String {
     let is_plain = text
         .chars()

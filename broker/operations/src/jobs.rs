@@ -25,7 +25,7 @@ use crate::reset::Recomputation;
 use crate::shortfall::{Retained, Shortfall, status_of};
 use crate::topics::{StoredTopic, retained_offsets};
 
-/// What it takes to make a derived topic match its declaration.
+/// The change that makes a derived topic match its declaration.
 #[derive(Debug, Default)]
 pub struct Change {
     planned: Planned,
@@ -33,12 +33,13 @@ pub struct Change {
     pub consequence: Option<String>,
     /// True if a new version takes over from the running one.
     pub hands_over: bool,
-    /// True if the topic exists, and no job makes it.
+    /// True if the topic exists, and no job writes it.
     pub takes_plain_topic: bool,
 }
 
 impl Change {
-    /// With `from`, the results are also recomputed. The broker validates a change of configs.
+    /// Plans the change, and has the broker validate it if the topic exists. With `from`, the
+    /// results are also recomputed.
     pub async fn plan(
         client: &mut Client,
         declaration: &Declaration,
@@ -57,16 +58,16 @@ impl Change {
         })
     }
 
-    /// With `dry_run`, the broker only validates.
+    /// Submits the change. With `dry_run`, the broker only validates it.
     pub async fn apply(&self, client: &mut Client, dry_run: bool) -> Result<Applied, ClientError> {
         submit(client, &self.planned.change, dry_run).await?;
         Ok(self.planned.outcome())
     }
 }
 
-/// A change that affects values recomputes the results, from `from` or else as a new job would.
-/// `force` allows that although it [does harm](Recomputation::harm), and allows a topic that has
-/// other producers' records.
+/// Plans the change that applies `job`. A change that affects values recomputes the results, from
+/// `from` or else as a new job would. `force` allows that even if it [does
+/// harm](Recomputation::harm), and allows a topic that has other producers' records.
 pub async fn plan(
     client: &mut Client,
     job: &Declaration,
@@ -75,7 +76,7 @@ pub async fn plan(
 ) -> Result<Planned, ClientError> {
     let (topic, from) = (&job.topic, from.filter(|_| job.rules.is_empty()));
     let mut planned = Planned::of_configs(client, topic, configs_of(job)).await?;
-    // The flag that has adopted a topic must not let the same command delete its keys later.
+    // Ignore `force` for an adopted topic, so that repeating the adopting command deletes no keys.
     let force = force && !planned.before.as_ref().is_some_and(StoredTopic::is_adopted);
     let change = &mut planned.change;
     change
@@ -118,15 +119,15 @@ pub async fn plan(
     let in_place = in_place::effect(topic, &stored, &job.text, before.partitions);
     let in_place = in_place.filter(|_| !parts.is_empty());
     let may_go_on = in_place.is_some() || check_handover(topic, &stored, &new).is_ok();
-    // A new job with such a text would not read the earlier records either.
+    // Even a new job with this declaration would not read the earlier records.
     let skips_history = !job.rules.is_empty()
         || job.time.clock == Some(Clock::Processing)
         || job.from.start == Start::Latest;
     let is_exact = parts.is_empty() || in_place.as_ref().is_some_and(|it| it.equals_new_job);
-    // The earlier results stay true of such a change, so it need not be refused.
+    // Such a change leaves the earlier results valid, so it need not be refused.
     let keeps_meaning = in_place.is_some() || may_go_on && parts == ["allowed_lateness"];
     let position = match from {
-        // A job that has failed cannot name a cut.
+        // Reset only a stuck job: a failed job cannot choose a handover point.
         Some(Position::Latest) if !parts.is_empty() && may_go_on => {
             let status = status_of(client, topic).await;
             let is_stuck =
@@ -137,7 +138,7 @@ pub async fn plan(
         from => Some(from.unwrap_or(&Position::Earliest)),
     };
     if let Some(position) = position {
-        // A reset is also the remedy for a declaration that this release does not understand.
+        // Tolerate an unparsable old declaration, since a reset is the remedy for that too.
         let old = parse(old).unwrap_or_else(|_| job.clone());
         let recomputation = Recomputation::of(client, &old, job, before.is_adopted()).await?;
         let is_needed = force || from.is_some() && recomputation.is_remedy();
@@ -149,7 +150,7 @@ pub async fn plan(
         let mut harm = recomputation.harm(position).filter(|_| !is_needed);
         if harm.is_none() && from.is_none() && !reset.is_forced {
             harm = harm_by_broker(client, change).await;
-            // Nothing downstream can count a result twice.
+            // Force the reset if it is like a new job, where nothing downstream can count twice.
             reset.is_forced = harm.take_if(|_| recomputation.is_like_new_job()).is_some();
             change
                 .configs
@@ -191,8 +192,8 @@ fn unchecked_reset(from: &Position, is_forced: bool) -> (String, String) {
     (AGGREGATION_RESET.to_owned(), reset.to_string())
 }
 
-/// The harm for which the broker refuses the reset in a change. Errors in the declaration are
-/// left to the validation of all changes, since they may depend on each other.
+/// Validates the change, and returns the harm for which the broker refuses its reset, if any.
+/// Declaration errors are left to the validation of all changes, which may depend on each other.
 async fn harm_by_broker(client: &mut Client, change: &TopicChange) -> Option<String> {
     match submit(client, change, true).await {
         Err(ClientError::Refused {
@@ -204,7 +205,7 @@ async fn harm_by_broker(client: &mut Client, change: &TopicChange) -> Option<Str
     }
 }
 
-/// Recomputes the results of a job, and says what that does.
+/// Recomputes the results of a job. Returns a description of the effect.
 pub async fn reset(
     client: &mut Client,
     topic: &str,
@@ -216,14 +217,14 @@ pub async fn reset(
         unchecked_reset(from, force),
         format!("recomputing from {from}"),
     );
-    // The user need not be allowed to read the declaration.
+    // Ignore errors, since the user may reset a job without permission to read its declaration.
     let stored = StoredTopic::find(client, topic)
         .await
         .ok()
         .flatten()
         .unwrap_or_default();
     let job = stored.job().and_then(|text| parse(text).ok());
-    // The broker names the cause for which these cannot be recomputed.
+    // Skip alert and processing-time jobs: the broker reports why they cannot be recomputed.
     if let Some(job) =
         job.filter(|it| it.rules.is_empty() && it.time.clock != Some(Clock::Processing))
     {
@@ -243,7 +244,7 @@ pub async fn reset(
     Ok(text)
 }
 
-/// Says what will happen to a running job that is not recomputed.
+/// Describes what will happen to a running job that is not recomputed.
 fn consequence(old: &StoredJob, new: &Declaration, parts: &[String]) -> String {
     if parts.is_empty() {
         let hint = match parse(old) {
@@ -303,7 +304,7 @@ pub async fn unblock(client: &mut Client, topic: &str) -> Result<(), ClientError
     client.alter_topic_configs(topic, &[change], false).await
 }
 
-/// Says which results would be gone for good with the topic of a job, if any.
+/// Describes the results that deleting a job's topic would lose permanently, if any.
 pub async fn irreplaceable(
     client: &mut Client,
     topic: &str,
@@ -323,15 +324,15 @@ pub async fn irreplaceable(
     }))
 }
 
-/// The refusal to delete what is [`irreplaceable`].
+/// The error for refusing to delete [`irreplaceable`] results.
 pub fn deletion_refused(topic: &str, results: &str) -> OperationError {
     OperationError::Refused(format!(
         "{results}; help: `streamgauge job detach {topic}` keeps them, and --force deletes them"
     ))
 }
 
-/// Deletes a job with its derived topic, unless the job has adopted that. The caller asks about
-/// [`irreplaceable`] results first.
+/// Deletes a job with its derived topic. Fails if the job has adopted the topic. The caller should
+/// check for [`irreplaceable`] results first.
 pub async fn delete(client: &mut Client, topic: &str) -> Result<(), OperationError> {
     declaration_of(client, topic).await?;
     if StoredTopic::find(client, topic)
@@ -358,7 +359,7 @@ pub async fn detach(
         .await
 }
 
-/// Fails if no job makes the topic.
+/// Returns the declaration of the job that writes `topic`. Fails if there is no such job.
 pub async fn declaration_of(client: &mut Client, topic: &str) -> Result<String, OperationError> {
     let mut configs = client.describe_topic_configs(topic).await?.into_iter();
     let text = configs

@@ -14,11 +14,11 @@ use crate::error::OperationError;
 #[derive(Debug)]
 pub struct Reset<'r> {
     pub group: &'r str,
-    /// An offset outside of the log becomes its nearer end.
+    /// The target position. An offset outside the log is clamped to the log's range.
     pub to: StartOffset,
     /// If empty, all partitions for which the group has offsets are reset.
     pub topics: &'r [String],
-    /// The only partition of `topics` to reset.
+    /// If set, only this partition of `topics` is reset.
     pub partition: Option<i32>,
     pub dry_run: bool,
 }
@@ -51,7 +51,7 @@ impl GroupType {
 }
 
 impl Reset<'_> {
-    /// A group that does not exist becomes a consumer group.
+    /// Resets a group of either type. A group that does not exist becomes a consumer group.
     pub async fn run(&self, mut client: Client) -> Result<Vec<Moved>, OperationError> {
         if client.describe_share_group(self.group).await?.is_some() {
             return self.run_for_share_group(client).await;
@@ -61,7 +61,7 @@ impl Reset<'_> {
         self.apply(client, GroupType::Consumer, committed).await
     }
 
-    /// A group that does not exist becomes a share group.
+    /// Resets a share group's start offsets. A group that does not exist becomes a share group.
     pub async fn run_for_share_group(
         &self,
         mut client: Client,

@@ -13,8 +13,8 @@ use crate::ask;
 const ASK_TIME_MAX: Duration = Duration::from_secs(3);
 const NAMED_RULES_MAX: usize = 5;
 
-/// The warnings, each with the topic of its declaration. There are none if the broker does not
-/// answer in time, or the user may not list alerts.
+/// Returns warnings about the jobs' receivers, each with its job's topic. Returns none if the
+/// broker does not respond in time, or if the user may not list alerts.
 ///
 /// Call this before applying: the first alert topic starts the notifier, which then does not answer
 /// for a while. The client is consumed, since a timeout interrupts its request.
@@ -51,7 +51,7 @@ pub async fn warnings(mut client: Client, jobs: &[Declaration]) -> Vec<(String, 
     warnings
 }
 
-/// The rules that name no receiver get one warning, under the topic of the first.
+/// Builds one warning for all rules without a receiver, attributed to the first rule's topic.
 fn without_receivers(jobs: &[Declaration]) -> Option<(String, String)> {
     let rules = jobs
         .iter()
@@ -76,7 +76,7 @@ pub fn unknown_receiver<S: AsRef<str>>(name: &str, known: &[S]) -> String {
     not_found_or("receiver", name, known, &help)
 }
 
-/// The remedy for a cluster without receivers, with a minimal file.
+/// Help text for a cluster without receivers, which shows a minimal receivers file.
 fn first_receiver(name: &str) -> String {
     format!(
         "save `receivers: {{ {name}: {{ webhook: {{ url: \"https://example.com/hook\" }} }} }}` as \
@@ -87,7 +87,7 @@ fn first_receiver(name: &str) -> String {
 /// The names in the receivers file of the broker that sends notifications.
 async fn receivers(client: &mut Client) -> Option<Vec<String>> {
     let answer = ask::try_get::<Value>(client, "/api/alerts?limit=0").await?;
-    // A receiver that only alerts name is listed without a kind.
+    // Skip entries without a kind: alerts refer to those receivers, but they are not defined.
     let listed = answer["receivers"].as_array()?.iter();
     let defined = listed.filter(|receiver| !receiver["kind"].is_null());
     let names = defined.filter_map(|it| it["receiver"].as_str().or(it["name"].as_str()));
@@ -111,7 +111,7 @@ fn why_nobody(route: &Value) -> Option<&str> {
         .or(is_discarded.then_some(reason))
 }
 
-/// The receivers that a rule names, itself or through its job.
+/// The receivers in a rule's `notify`, or else in its job's.
 pub fn notified<'d>(job: &'d Declaration, rule: &'d Rule) -> &'d [String] {
     rule.notify.as_ref().unwrap_or(&job.notify)
 }

@@ -1,5 +1,5 @@
-//! Decides how a job recomputes its results. It may not lose, falsify or repeat any unless it is
-//! forced to.
+//! Decides how a job recomputes its results. Unless forced, a reset must not lose, falsify or
+//! repeat any result.
 
 use streamgauge_catalog::version::{Position, Reset};
 use streamgauge_client::{Client, ClientError};
@@ -11,7 +11,7 @@ use streamgauge_process::clock;
 use crate::shortfall::{Retained, Shortfall};
 use crate::topics::newest_timestamp;
 
-/// Parses a position, or a duration that means so long ago.
+/// Parses a position, or a duration that counts back from the current time.
 pub fn position(text: &str) -> Result<Position, String> {
     text.parse().or_else(|reason| {
         let ago = humantime::parse_duration(text).map_err(|_| reason)?;
@@ -22,14 +22,14 @@ pub fn position(text: &str) -> Result<Position, String> {
     })
 }
 
-/// The kinds of results. A change between two kinds is treated like the later of them here.
+/// The kinds of results. A change between two kinds counts as the one that is listed later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Results {
-    /// Each whole window is replaced.
+    /// Window results. A reset replaces each window as a whole.
     Windows,
     /// Single rows, which only a reset from the earliest record replaces.
     Rows,
-    /// Any reset replaces all rows.
+    /// A table, whose rows any reset replaces entirely.
     Table,
 }
 
@@ -43,16 +43,16 @@ impl Results {
     }
 }
 
-/// What is known of a running job and its next declaration.
+/// The facts about a running job and its next declaration that decide the effect of a reset.
 #[derive(Debug)]
 pub struct Recomputation {
-    /// Of the running declaration and of the next.
+    /// The result kinds of the running declaration and of the next.
     results: [Results; 2],
     retained: Retained,
     is_adopted: bool,
     /// See [`Reset::written_to_ms`].
     written_to_ms: Option<i64>,
-    /// True if the job has failed since its only source was created again, with other records.
+    /// True if the job failed because its only source was recreated with other records.
     has_new_source: bool,
 }
 
@@ -64,16 +64,17 @@ impl Recomputation {
         is_adopted: bool,
     ) -> Result<Recomputation, ClientError> {
         let retained = Retained::of(client, old, new).await?;
-        // The broker refuses a declaration with errors.
+        // A declaration with errors has no plan. Any kind will do, since the broker rejects it.
         let plans = retained.plans.each_ref();
         let results = plans.map(|it| it.as_ref().map_or(Results::Windows, Results::of));
         let written_to_ms = match written_to_ms(&retained) {
             _ if results.contains(&Results::Table) => None,
-            // Its progress is sampled only now and then, and is forgotten when its broker restarts.
+            // For a paused job, also check the topic's newest timestamp: progress is sampled only
+            // periodically, and is lost when its broker restarts.
             known if retained.is_in(JobState::Paused) && (known.is_none() || !waits(&retained)) => {
                 let now_ms = clock::now_ms();
                 let newest_ms = newest_timestamp(client, &old.topic, now_ms).await?;
-                // A result with a time in the future says nothing about the others.
+                // Ignore a future timestamp, which does not show how far the results are written.
                 known.max(Some(if newest_ms < now_ms { newest_ms } else { 0 }))
             }
             known => known,
@@ -99,12 +100,12 @@ impl Recomputation {
         self.retained.shortfall.as_ref()
     }
 
-    /// Why a reset from there would lose, falsify or repeat results.
+    /// Explains how a reset to `from` would lose, falsify or repeat results. `None` if it is safe.
     pub fn harm(&self, from: &Position) -> Option<String> {
         let (kind, retained) = (self.kind(), &self.retained);
         let cause = match &retained.shortfall {
             _ if *from == Position::Latest => return None,
-            // The earlier windows keep their results, but an open one has none yet.
+            // Safe if results exist: earlier windows keep theirs, but an open one has none to keep.
             Some(it) if kind == Results::Windows && it.spares_windows() && retained.has_results => {
                 return None;
             }
@@ -121,8 +122,8 @@ impl Recomputation {
         Some(format!("a recomputation would {effect}, because {cause}"))
     }
 
-    /// True if a reset that the user asks for is the way out of a failure, whatever its harm. It
-    /// must not repeat or delete single rows.
+    /// True if a requested reset is the only way to recover a failed job, and so is allowed despite
+    /// its harm. It must not repeat or delete single rows.
     pub fn is_remedy(&self) -> bool {
         self.retained.is_in(JobState::Failed)
             && (self.kind() != Results::Rows || self.has_new_source)
@@ -137,7 +138,7 @@ impl Recomputation {
                 && !self.is_adopted
     }
 
-    /// True if the rows of a new source go behind those of the former one.
+    /// True if the rows from a recreated source are appended after those from the former one.
     fn appends(&self, is_forced: bool) -> bool {
         self.has_new_source && self.kind() == Results::Rows && !is_forced
     }
@@ -147,7 +148,7 @@ impl Recomputation {
         !self.retained.has_written && self.retained.shortfall.is_none() && !self.is_adopted
     }
 
-    /// True if a reset should take partial windows too, as a new job does.
+    /// True if a reset should also compute partial windows, as a new job does.
     pub fn takes_partial_windows(&self) -> bool {
         self.kind() == Results::Windows && self.is_like_new_job()
     }
@@ -164,7 +165,7 @@ impl Recomputation {
         }
     }
 
-    /// Says what the reset does.
+    /// Describes the effect of the reset for the user.
     pub fn describe(&self, from: &Position, is_forced: bool) -> String {
         let kept = match &self.retained.shortfall {
             Some(it) if it.spares_windows() && !is_forced => {
@@ -194,7 +195,7 @@ impl Recomputation {
     }
 }
 
-/// The event time up to which a job that runs or is paused has written its results, if it says so.
+/// The event time up to which a running or paused job has written results, if its status shows it.
 fn written_to_ms(retained: &Retained) -> Option<i64> {
     let is_running = retained.is_in(JobState::Running);
     let status = retained.status.as_ref();
@@ -202,7 +203,7 @@ fn written_to_ms(retained: &Retained) -> Option<i64> {
     let written_to_ms = match waits(retained) {
         true => status.merges.values().map(|it| it.reported_to_ms).min()?,
         false => {
-            // The delay of a paused job grows with the clock.
+            // This works for a paused job too, since its delay grows with the clock.
             let delay_ms = status.progress.as_ref()?.delay_ms;
             clock::now_ms().saturating_sub((is_running || delay_ms > 0).then_some(delay_ms)?)
         }

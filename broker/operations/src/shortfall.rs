@@ -1,4 +1,4 @@
-//! Finds out whether the sources of a job can give its results again.
+//! Checks whether a job's sources still hold the records needed to recompute its results.
 
 use std::fmt;
 
@@ -13,20 +13,20 @@ use crate::ask;
 use crate::sources::Sources;
 use crate::topics::offset_sums;
 
-/// What a running job has, and what its sources lack of that.
+/// Whether a job has results, and whether its sources still suffice to recompute them.
 #[derive(Debug)]
 pub struct Retained {
     pub has_results: bool,
-    /// True also if the results have expired.
+    /// True if the job has ever written results, even if they have since expired.
     pub has_written: bool,
-    /// `None` if the broker does not tell it.
+    /// The job's status. `None` if the broker does not return it.
     pub status: Option<JobStatus>,
     pub shortfall: Option<Shortfall>,
-    /// Of the running declaration and of the next, unless they have errors.
+    /// The plans of the running declaration and of the next. `None` for one with errors.
     pub plans: [Option<Plan>; 2],
 }
 
-/// Why the sources cannot give all results again.
+/// Why not all results can be recomputed from the sources.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shortfall {
     ProcessingTime,
@@ -41,14 +41,14 @@ pub enum Shortfall {
     Former(String),
     /// The user may not see the offsets of this topic.
     Hidden(String),
-    /// A job fails if its source is rewound.
+    /// The job has failed, possibly because a source was rewound.
     Failed,
     /// A version has taken over without recomputing the results before it.
     EarlierVersions,
 }
 
 impl Shortfall {
-    /// True if a reset skips the windows that lack records, which so keep their results.
+    /// True if a reset skips the windows that lack records, so that they keep their results.
     pub fn spares_windows(&self) -> bool {
         matches!(self, Shortfall::Deleted(_) | Shortfall::Former(_))
     }
@@ -76,7 +76,8 @@ impl fmt::Display for Shortfall {
 }
 
 impl Retained {
-    /// `old` is the running declaration, and `new` the one that would compute the results again.
+    /// Inspects a job and its sources. `old` is the running declaration, and `new` the one that
+    /// would recompute the results.
     pub async fn of(
         client: &mut Client,
         old: &Declaration,
@@ -154,7 +155,8 @@ impl Retained {
         let is_table = plan.is_some_and(Plan::maintains_table);
         let alone = status.filter(|it| it.other_versions.is_empty());
         let keeps_earlier = alone.is_some_and(|it| it.keeps_earlier_results) && !is_table;
-        // The records may have been deleted before the version that has written all results began.
+        // Deleted records do not matter if they were gone before the version that wrote all results
+        // began.
         let account = alone.filter(|_| !keeps_earlier).and_then(|it| it.account);
         let has_lost_none = account.is_some_and(|it| it.before_start == deleted && it.missed == 0);
         let has_earlier_rows = keeps_earlier && plan.is_some_and(Plan::writes_records);
@@ -166,7 +168,7 @@ impl Retained {
     }
 }
 
-/// `None` if the broker does not tell it.
+/// Fetches a job's status. `None` if the broker does not return it.
 pub(crate) async fn status_of(client: &mut Client, topic: &str) -> Option<JobStatus> {
     let target = format!("/api/jobs/{}", ask::encoded(topic));
     ask::parse(&ask::call_with(client, "GET", &target, None).await.ok()?).ok()

@@ -32,21 +32,22 @@ pub struct Sources {
 
 #[derive(Debug)]
 struct Source {
-    /// By the files, or else by the broker.
+    /// The job that writes the topic, if any, from the given declarations or else from the broker.
     made_by: SourceTopic,
     exists: bool,
     policy: CleanupPolicy,
-    /// True if its job is new, or revises single rows as a new one would.
+    /// True if the topic's job is new, or revises single rows as a new job would.
     has_defaults: bool,
 }
 
 impl Sources {
-    /// A topic whose settings the user may not see counts as a plain one.
+    /// Looks up the declarations' sources. A topic whose configs the user may not read counts as
+    /// plain.
     pub async fn look_up(client: &mut Client, declarations: &[Declaration]) -> Sources {
         (Sources::default().follow(client, declarations, |_| true)).await
     }
 
-    /// Tables that no job makes, and that no broker needs to describe.
+    /// Creates sources for plain tables, which no job writes and no broker needs to describe.
     pub(crate) fn plain<'n>(names: impl Iterator<Item = &'n str>) -> Sources {
         let source = || Source {
             made_by: SourceTopic::Plain,
@@ -60,13 +61,15 @@ impl Sources {
         }
     }
 
-    /// Adds those of an ad hoc query. It reads a table alike, whatever that is made of.
+    /// Adds the sources of an ad hoc query. Skips those of a job that writes a table, since they do
+    /// not affect how the query reads it.
     pub(crate) async fn with_query(self, client: &mut Client, query: &Declaration) -> Sources {
         let is_needed = |job: &StoredJob| catalogue::plan(job).is_none_or(|it| !it.writes_table());
         (self.follow(client, slice::from_ref(query), is_needed)).await
     }
 
-    /// Also looks up the sources of the jobs whose own are needed.
+    /// Looks up the declarations' sources, and recursively those of upstream jobs for which
+    /// `is_needed` is true.
     async fn follow(
         self,
         client: &mut Client,
@@ -102,7 +105,7 @@ impl Sources {
         sources.with_bindings()
     }
 
-    /// What the declarations tell of each other, without a broker.
+    /// Builds the sources from the declarations alone, without a broker.
     pub fn declared_in(declarations: &[Declaration]) -> Sources {
         Sources::default().with_declared(declarations)
     }
@@ -132,7 +135,8 @@ impl Sources {
         self.with_bindings()
     }
 
-    /// Binds the jobs that make the sources. A filter over a table, for one, makes a table too.
+    /// Binds the jobs that write the sources until nothing changes, since bindings propagate: a
+    /// filter over a table, for example, writes a table too.
     fn with_bindings(mut self) -> Sources {
         for _ in 0..CHAIN_JOBS_MAX {
             let changed = self.topics.iter().filter_map(|(topic, source)| {
@@ -190,7 +194,7 @@ impl Sources {
         self.topics.get(topic).is_some_and(|it| it.policy.compact)
     }
 
-    /// `None` if the topic does not exist.
+    /// A topic's cleanup policy. `None` if the topic does not exist.
     pub(crate) fn policy(&self, topic: &str) -> Option<CleanupPolicy> {
         let source = self.topics.get(topic).filter(|it| it.exists)?;
         Some(source.policy)
@@ -208,7 +212,8 @@ impl Sources {
         if let Some(reason) = unmatched_pattern(&job.stored()) {
             return Err(OperationError::Refused(format!("{}: {reason}", job.topic)));
         }
-        // A job would have read each record at about the time of its timestamp.
+        // Replace processing time with append time: a live job reads a record at about its
+        // timestamp.
         job.time.clock = job.time.clock.and(Some(Clock::Append));
         self.plan_as_declared(&job)
     }
@@ -218,11 +223,11 @@ impl Sources {
         plan_over(job, |topic| self.find(topic)).map_err(OperationError::Invalid)
     }
 
-    /// The warnings that need no records.
+    /// Returns the warnings that follow from the declaration alone, without reading records.
     pub fn warnings(&self, job: &Declaration) -> Vec<Warning> {
         let bound = self.bound(job).unwrap_or_else(|_| job.clone());
         let (mut of_state, mut placed) = (state_warnings(&bound), state_warnings(job));
-        // Binding parses the text again, which loses the file and the position in it.
+        // Use the unbound job's warnings where they match, since binding loses file and position.
         for warning in &mut of_state {
             if let Some(at) = placed.iter().position(|it| it.reason == warning.reason) {
                 *warning = placed.remove(at);

@@ -7,7 +7,7 @@ use streamgauge_common::message::not_found_or;
 pub struct Starter {
     pub name: &'static str,
     pub description: &'static str,
-    /// The command that starts the sender, in the folder's parent.
+    /// The command that starts the data sender, to be run in the folder's parent directory.
     pub sender: &'static str,
     /// The path and the text of each file.
     pub files: &'static [(&'static str, &'static str)],
@@ -56,7 +56,7 @@ pub static STARTERS: [Starter; 4] = [
 ];
 
 impl Starter {
-    /// An error names a similar starter.
+    /// Finds a starter by name. The error suggests a similar name.
     pub fn named(name: &str) -> Result<&'static Starter, String> {
         let (names, help) = (
             STARTERS.each_ref().map(|it| it.name),

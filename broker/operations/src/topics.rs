@@ -1,4 +1,4 @@
-//! Reads what a topic has now, and says which records a change of its configs deletes.
+//! Reads a topic's current settings, and describes the records that a config change would delete.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl StoredTopic {
             }
             described => described?.partitions,
         };
-        // A partition that is being reassigned has more replicas.
+        // Use the smallest replica count, since a partition has extra replicas during reassignment.
         let replicas = partitions.values().map(|it| it.replicas.len());
         let mut stored = StoredTopic {
             partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
@@ -83,8 +83,8 @@ impl StoredTopic {
     }
 }
 
-/// The offsets between the starts and the ends of the partitions. Compaction and transaction
-/// markers make that more than the records.
+/// The number of offsets between the start and the end of each partition, summed. Compaction and
+/// transaction markers can make this exceed the number of records.
 pub async fn retained_offsets(client: &mut Client, topic: &str) -> Result<i64, ClientError> {
     let sums = offset_sums(client, topic).await?;
     Ok(sums.end.saturating_sub(sums.start))
@@ -109,7 +109,7 @@ pub(crate) async fn newest_timestamp(
     let (mut reached_ms, mut past_ms) = (0, max_ms.saturating_add(1));
     while reached_ms + 1 < past_ms {
         let probe_ms = i64::midpoint(reached_ms, past_ms);
-        // An offset is -1 if no record is that late.
+        // ListOffsets returns -1 for a partition with no record at or after that time.
         let offsets = offsets_at(client, topic, probe_ms).await?;
         match offsets.iter().any(|it| *it >= 0) {
             true => reached_ms = probe_ms,
@@ -129,7 +129,7 @@ async fn offsets_at(
     client.list_offsets(topic, all, timestamp, false).await
 }
 
-/// The records that the `new` configs delete and the `old` ones kept. Both include defaults.
+/// Describes the records that the `new` configs delete and `old` kept. Both include defaults.
 pub fn losses(old: &ConfigMap, new: &ConfigMap) -> Vec<String> {
     let policy = |configs: &ConfigMap| {
         CleanupPolicy::parse(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Waits that double from `min` to `max`.
+/// A sequence of retry delays that double from `min` to `max`.
 #[derive(Clone, Copy, Debug)]
 pub struct Backoff {
     first: Duration,
@@ -21,7 +21,7 @@ impl Backoff {
         }
     }
 
-    /// The same waits, after a first retry without one.
+    /// Makes the first retry immediate. The usual delays follow it.
     pub const fn retrying_at_once(mut self) -> Backoff {
         (self.first, self.next) = (Duration::ZERO, Duration::ZERO);
         self

@@ -7,7 +7,7 @@
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, block_in_place, spawn_blocking};
 
-/// Runs `work` on a blocking thread, where it goes on if the caller is cancelled.
+/// Runs `work` on a blocking thread, where it keeps running if the caller is cancelled.
 pub async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
@@ -17,7 +17,7 @@ pub async fn run<T: Send + 'static>(
     }
 }
 
-/// For work that borrows: runs it here, while another thread takes over the worker's tasks.
+/// Runs borrowing `work` on this thread, while another thread takes over the worker's tasks.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     match is_single_threaded() {
         true => work(),

@@ -11,17 +11,18 @@ use mimalloc::sys;
 use rustix::mm::{MapFlags, MprotectFlags, ProtFlags, mmap_anonymous, mprotect};
 use rustix::process::{Resource, getrlimit};
 
-/// A larger arena could be split into more mappings than `vm.max_map_count` allows.
+/// The arena's size. A larger one could split into more mappings than `vm.max_map_count` allows.
 const ARENA_BYTES: usize = 2 << 30;
 const PURGE_DELAY_MS: std::ffi::c_long = 100;
 
-/// Does nothing without such a limit, or if `ulimit -v` would count the whole arena.
+/// Gives mimalloc the arena. Does nothing without `ulimit -d`, or if `ulimit -v` would count it
+/// all.
 pub(crate) fn reserve_arena() {
     let [data, addresses] = [Resource::Data, Resource::As].map(|it| getrlimit(it).current);
     if !cfg!(target_os = "linux") || data.is_none() || addresses.is_some() {
         return;
     }
-    // SAFETY: the system chooses an address that nothing else has.
+    // SAFETY: the kernel chooses an address that overlaps no other mapping.
     let mapped = unsafe {
         mmap_anonymous(
             null_mut(),
@@ -34,7 +35,7 @@ pub(crate) fn reserve_arena() {
     let (is_committed, is_pinned, is_zero, numa_node, is_exclusive) =
         (false, false, true, -1, false);
     // SAFETY: the mapping is never removed, and only the allocator uses it. If the allocator
-    // refuses it, it goes on with arenas of its own.
+    // rejects it, it continues with its own arenas.
     unsafe {
         sys::mi_manage_memory(
             start,
@@ -61,7 +62,8 @@ unsafe extern "C" fn set_committed(
     _is_zero: *mut bool,
     _: *mut c_void,
 ) -> bool {
-    // SAFETY: the allocator names pages of its arena, and discards only those without objects.
+    // SAFETY: the allocator passes only pages of its arena, and discards only those without
+    // objects.
     unsafe {
         match is_committed {
             true => mprotect(start, bytes, MprotectFlags::READ | MprotectFlags::WRITE).is_ok(),

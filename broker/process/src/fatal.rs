@@ -1,9 +1,9 @@
 //! Ends a broker that has lost an essential part: a shard, the metadata's writer or applier, or a
 //! task that keeps the broker in step with its cluster.
 //!
-//! Such a broker would go on taking connections, and answer them wrongly or never. Each essential
-//! part therefore runs under a guard that reports its panic here, and `server::serve` ends
-//! the process at the first report. It closes nothing first: the data directory survives `kill -9`.
+//! Such a broker would keep accepting connections, and respond wrongly or never. Each essential
+//! part therefore runs under a guard that reports its panic here, and `server::serve` ends the
+//! process at the first report. It closes nothing first: the data directory survives `kill -9`.
 //! Tests and simulators run brokers in their own process, and decide for themselves what a report
 //! means.
 
@@ -57,7 +57,7 @@ impl Failures {
         }
     }
 
-    /// Wraps a task so that its panic is reported. To drop the task is no failure.
+    /// Wraps a task so that its panic is reported. Dropping the task does not count as a failure.
     pub fn guarded<F: Future<Output = ()>>(
         &self,
         part: &'static str,
@@ -85,14 +85,14 @@ impl Failures {
         self.first.borrow().clone()
     }
 
-    /// Returns when a part has failed.
+    /// Waits until a part has failed, and returns the first failure.
     pub async fn first(&self) -> Failure {
         let mut reports = self.first.subscribe();
         loop {
             if let Some(failure) = self.heard() {
                 return failure;
             }
-            // `self` holds the sender, so this returns with news only.
+            // This cannot fail, since `self` holds the sender.
             drop(reports.changed().await);
         }
     }

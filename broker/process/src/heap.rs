@@ -1,8 +1,8 @@
 //! Gives unused memory back to the allocator, and asks it how much is in use.
 //!
-//! mimalloc keeps pages for each thread and each size of object. Objects that other threads have
-//! freed return to these pages only when their owner collects them, which a thread with little work
-//! seldom does. The allocator's statistics learn of a thread's objects only then, too.
+//! mimalloc keeps pages for each thread and each object size. Objects that other threads have freed
+//! return to these pages only when the owning thread collects them, which a mostly idle thread
+//! seldom does. The allocator's statistics also include a thread's objects only then.
 
 use std::cell::Cell;
 
@@ -14,8 +14,8 @@ thread_local! {
     static NEXT_TRIM_MS: Cell<i64> = const { Cell::new(0) };
 }
 
-/// Frees the calling thread's empty pages, unless it has done so lately. Threads that live as long
-/// as the broker call this between two pieces of work.
+/// Frees the calling thread's empty pages, unless it has done so recently. Threads that live as
+/// long as the broker call this between tasks.
 pub fn trim() {
     let now_ms = clock::steady_ms();
     if now_ms >= NEXT_TRIM_MS.get() {
@@ -24,8 +24,9 @@ pub fn trim() {
     }
 }
 
-/// For a process with `ulimit -d` or `-v`. These limits count address space, and mimalloc never
-/// unmaps an arena. So further arenas become small, and large objects get mappings of their own.
+/// Tunes mimalloc for a process with `ulimit -d` or `-v`. These limits count address space, and
+/// mimalloc never unmaps an arena, so new arenas are kept small and large objects are mapped
+/// separately.
 pub fn save_address_space() {
     use_small_arenas();
     crate::data_limit::reserve_arena();
@@ -42,7 +43,7 @@ pub fn use_small_arenas() {
     );
 }
 
-/// The bytes of all objects, as far as each thread had counted them at its last [`trim`].
+/// The allocated heap bytes, as counted by each thread at its last [`trim`].
 pub fn used_bytes() -> Option<u64> {
     let statistics: serde_json::Value = serde_json::from_str(&mimalloc::stats_json()?).ok()?;
     statistics.pointer("/allocated/current")?.as_u64()

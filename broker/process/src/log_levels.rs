@@ -1,5 +1,5 @@
-//! Log levels that change at run time, by the names of loggers (KIP-412). A logger is a log target
-//! with dots, or `root`. As in Kafka, a change lasts until the broker restarts.
+//! Changes log levels at run time, by logger name (KIP-412). A logger is a log target written with
+//! dots, or `root`. As in Kafka, a change lasts until the broker restarts.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ type Reload = Box<dyn Fn(&str) + Send>;
 /// The filter of the process's log.
 pub struct LogLevels {
     configured: String,
-    /// Levels by logger.
+    /// The levels that were changed at run time, keyed by logger name.
     changed: BTreeMap<String, &'static str>,
     reload: Option<Reload>,
 }
@@ -62,7 +62,7 @@ impl LogLevels {
         loggers.map(with_level).collect()
     }
 
-    /// Sets the levels of loggers, or with `None` takes a change back. Changes all or nothing.
+    /// Sets the levels of loggers; a level of `None` reverts a change. Applies all changes or none.
     pub fn change<'a>(
         &mut self,
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
@@ -85,7 +85,7 @@ impl LogLevels {
         let reload = self.reload.as_ref();
         let reload = reload.ok_or("The log of this process cannot be changed at run time")?;
         if !validate_only {
-            // Of two directives for one target, the later one counts.
+            // Append the changes, since the last directive for a target wins.
             let directives = changed.iter().map(|(logger, level)| match logger.as_str() {
                 ROOT => format!(",{level}"),
                 _ => format!(",{}={level}", logger.replace('.', "::")),
@@ -97,7 +97,7 @@ impl LogLevels {
     }
 }
 
-/// Kafka's `FATAL` has no level of its own here.
+/// Parses a level name, ignoring case. Kafka's `FATAL` maps to `ERROR`.
 fn level_named(name: &str) -> Option<&'static str> {
     let name = name.trim().to_uppercase().replace("FATAL", "ERROR");
     LEVELS.into_iter().find(|level| *level == name)

@@ -1,8 +1,8 @@
-//! Decides who may do what with a subject.
+//! Authorizes operations on subjects.
 //!
-//! Kafka's ACLs know no subjects. So a subject counts as the topic that it is named after, and the
-//! producers and consumers of a topic need no further ACL. Rights to read or write `_schemas` cover
-//! all subjects, since their holder could do the same with a Kafka client.
+//! Kafka's ACLs have no subject resource. So a subject counts as the topic that it is named after,
+//! and the producers and consumers of a topic need no further ACL. Permission to read or write
+//! `_schemas` covers all subjects, since its holder could do the same with a Kafka client.
 
 use streamgauge_replica::topics::SCHEMAS_TOPIC;
 use streamgauge_security::{Operation, Resource, Rights};
@@ -15,7 +15,7 @@ pub struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// Authorizes quietly, for lists.
+    /// Whether the caller may see the subject. Reports no denial, so it suits filtering lists.
     pub fn sees(&self, subject: &str) -> bool {
         self.is_viewer
             || self.rights.allow(Operation::Describe, topic_of(subject))
@@ -32,7 +32,7 @@ impl Access<'_> {
         }
     }
 
-    /// Checks the right to see the schemas of all subjects.
+    /// Checks the permission to read the schemas of all subjects.
     pub fn read_all(&self) -> Result<(), Error> {
         self.demand(Operation::Read, Resource::Topic(SCHEMAS_TOPIC))
     }

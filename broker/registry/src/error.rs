@@ -1,10 +1,10 @@
-//! The errors of the API. Clients go by the codes, and some by the first words of a message.
+//! The errors of the API. Clients rely on the codes, and some on the first words of a message.
 
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 
-/// The first three digits of a code are its HTTP status.
+/// An API error code. Its first three digits are the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     BadRequest = 400,
@@ -35,7 +35,7 @@ pub enum Code {
     ForwardingFailed = 50003,
 }
 
-/// The body of an answer that is no success.
+/// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {

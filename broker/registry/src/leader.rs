@@ -1,10 +1,11 @@
 //! The task that answers requests on the broker that leads `_schemas`.
 //!
-//! The task takes one request at a time. Each is decided on the whole committed log, and its
-//! records are appended only in the leader epoch of that reading. So no id is given out twice.
+//! The task handles one request at a time. Each is evaluated against the whole committed log, and
+//! its records are appended only in the leader epoch in which the log was read. So no id is
+//! assigned twice.
 //!
-//! The coordinators' runtime does not fit here. Clients may write this topic too, as a mirror of
-//! another registry does, and comparing schemas takes too long for a thread of tokio.
+//! This does not use the coordinators' runtime, for two reasons. Clients may write this topic too,
+//! as a mirror of another registry does, and comparing schemas takes too long for a tokio worker.
 
 use std::sync::Arc;
 
@@ -28,27 +29,27 @@ use super::{BATCH_BYTES_MAX, Code, Error, Reply, Request};
 
 const WAITING_REQUESTS_MAX: usize = 64;
 
-/// The end of one attempt to get a request answered.
+/// The outcome of one attempt at a request.
 #[derive(Serialize, Deserialize)]
 pub enum Outcome {
     Answered(Reply),
-    /// Nothing has changed, for this reason.
+    /// The request was not executed, for the given reason. Nothing has changed.
     NotDone(String),
-    /// The change may have been made.
+    /// The attempt failed, but the change may have been made.
     Unknown(String),
 }
 
-/// The mailbox of the task, which ends with it.
+/// The channel to the leader task. The task ends when this is dropped.
 pub struct Leader(mpsc::Sender<(Request, i32, oneshot::Sender<Outcome>)>);
 
-/// The log as far as it has been read.
+/// The registry's state, loaded from the log up to `next_offset`.
 #[derive(Default)]
 struct Loaded {
-    /// The topic's id and the leader epoch. Between two leaderships, compaction may remove
-    /// deletions that were not read here.
+    /// The topic id and leader epoch of this state. It is reloaded when they change, since
+    /// compaction may meanwhile have removed tombstones that were not read here.
     leadership: (Uuid, i32),
     next_offset: i64,
-    /// Shared only while another thread decides.
+    /// The store. It is shared only while a blocking thread evaluates a request.
     store: Arc<Store>,
 }
 
@@ -115,7 +116,7 @@ impl Loaded {
             "records": records.iter().map(Record::summary).collect::<Vec<_>>(),
         });
         node.audit.note(&caller, Event::Changed { change });
-        // The next request may come after compaction has removed a deletion.
+        // Apply the new records at once: compaction may remove a tombstone before the next request.
         if self.catch_up(&log).await.is_err() {
             *self = Loaded::default();
         }
@@ -147,7 +148,7 @@ impl Loaded {
     }
 }
 
-/// Decides on another thread. A panic there fails only this request.
+/// Evaluates a request on a blocking thread. A panic there fails only this request.
 pub async fn decide(node: &Node, store: Arc<Store>, request: Request) -> Decision {
     let caller = Arc::new(request.caller.clone());
     let rights = node.rights(&node.policy(), &caller, "SchemaRegistry");
@@ -158,7 +159,7 @@ pub async fn decide(node: &Node, store: Arc<Store>, request: Request) -> Decisio
     })
 }
 
-/// The records of a request become one batch, so that they commit together or not at all.
+/// Encodes a request's records as one batch, so that they commit together or not at all.
 fn batch_for(topic: &TopicHandle, records: &[Record]) -> Result<bytes::Bytes, Error> {
     if topic.config().cleanup_policy.delete {
         return Err(Error::store(format!(

@@ -5,9 +5,9 @@
 //!               Reply   <--                     append the records and await their commit
 //! ```
 //!
-//! This file finds the leader, and `leader` runs there. All other files decide without I/O: `api`
-//! answers requests from the `store`, which `records` build, and `language` knows what Avro,
-//! Protobuf and JSON Schema allow.
+//! This file finds the leader, and `leader` runs there. All other files do no I/O: `api` handles
+//! requests against the `store`, which is built from `records`, and `language` implements the rules
+//! of Avro, Protobuf and JSON Schema.
 
 mod leader;
 
@@ -48,18 +48,18 @@ pub use error::{Code, Error};
 use leader::{Leader, Outcome};
 pub use request::{Reply, Request, is_registry_path};
 
-/// A request waits so long for a leader and its answer.
+/// Total timeout of a request, including the wait for a leader.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// Another broker has so long to name the leader epoch that it knows.
+/// Timeout for requesting another broker's latest leader epoch.
 const EPOCH_PATIENCE: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// The largest batch of the topic. It has room for the largest schema that a request can carry.
+/// The topic's maximum batch size, enough for the largest schema that a request can carry.
 const BATCH_BYTES_MAX: usize = 8 << 20;
 
-/// The registry of the cluster, as one broker reaches it.
+/// One broker's handle to the cluster's schema registry.
 pub struct Registry {
     node: Arc<Node>,
-    /// Started by the first request that finds this broker leading.
+    /// The leader task, started by the first request that this broker handles as the leader.
     leader: OnceLock<Leader>,
 }
 
@@ -79,8 +79,9 @@ impl Registry {
         }
     }
 
-    /// The schema with this id and all that it refers to; `None` if no schema has the id. With
-    /// `subjects`, it has the [versions](SchemaText::versions) of its subject among them.
+    /// Returns the schema with this id and its references; `None` if no schema has the id. With
+    /// `subjects`, it includes the [versions](SchemaText::versions) of the first of them that has
+    /// the schema, or else of its only subject.
     pub async fn schema(&self, id: i32, subjects: &[String]) -> Result<Option<SchemaText>, Error> {
         let path = ["schemas", "ids", &id.to_string(), "bundle"];
         let mut request = Request::own("GET", &path, String::new());
@@ -100,14 +101,14 @@ impl Registry {
         i32::deserialize(&answer["id"]).map_err(Error::store)
     }
 
-    /// Answers a request. The answer shows every change that any broker has acknowledged before.
+    /// Handles a request. The reply reflects every change that any broker has already acknowledged.
     pub async fn answer(&self, request: Request) -> Reply {
         let mut obstacle = "its leader does not answer".to_owned();
         let trying = async {
             loop {
                 match self.attempt(&request).await {
                     Outcome::Answered(reply) => return reply,
-                    // Repeated, the deletion of the latest version would take another one.
+                    // Do not retry: deleting the latest version twice would delete another one.
                     Outcome::Unknown(reason) if request.method == "DELETE" => {
                         let message =
                             format!("The deletion may or may not have happened: {reason}");
@@ -128,7 +129,7 @@ impl Registry {
         Err(Error::new(Code::Timeout, message))
     }
 
-    /// Answers another broker.
+    /// Handles a `PeerRequest` from another broker.
     pub async fn serve(&self, peer_request: &[u8]) -> Bytes {
         let answer = match serde_json::from_slice(peer_request) {
             Ok(PeerRequest::Request(request)) => json!(self.attempt_here(request).await),
@@ -174,7 +175,8 @@ impl Registry {
         }
     }
 
-    /// Answers as an empty registry. Only a request that has something to write creates the topic.
+    /// Handles a request as an empty registry. Only a request that writes records creates the
+    /// topic.
     async fn attempt_without_topic(&self, request: &Request) -> Outcome {
         let node = &self.node;
         if let Err(refusal) = node.catch_up().await {
@@ -220,8 +222,9 @@ impl Registry {
         }
     }
 
-    /// Whether a majority of the voters knows no later epoch. A leader that was paused or cut off
-    /// would otherwise deny ids that its successor has given out, and readers would drop records.
+    /// Whether a majority of the voters has no later epoch. Without this check, a paused or
+    /// partitioned leader would report its successor's ids as unknown, and readers would drop
+    /// records.
     async fn is_newest(&self, epoch: i32) -> bool {
         let groups = self.node.controller.read(|image| {
             let topic = image.topic(SCHEMAS_TOPIC)?;

@@ -43,8 +43,8 @@ pub enum Record {
     Clear(Scope),
     Config(Scope, Option<Box<Config>>),
     Mode(Scope, Option<Mode>),
-    /// The highest id so far. Compaction removes all other traces of a deleted schema, and with its
-    /// id given out again, old records would be read with a wrong schema.
+    /// The highest id so far. Compaction removes all other traces of a deleted schema, and if its
+    /// id were reused, old records would be read with the wrong schema.
     IdMax(i32),
 }
 
@@ -56,7 +56,7 @@ impl Record {
         }
     }
 
-    /// The record without long texts, for the audit.
+    /// A summary of the record without long texts, for the audit log.
     pub fn summary(&self) -> Value {
         let value = match self {
             Record::Version(version) => json!({ "id": version.id, "deleted": version.deleted }),
@@ -103,7 +103,7 @@ impl Record {
             T::deserialize(&of[name])
         }
         let key: Value = serde_json::from_slice(key)?;
-        // Tools that copy topics as text turn deletions into empty values.
+        // Treat an empty value as a tombstone, as tools that copy topics as text write it.
         let value = value.filter(|value| !value.is_empty());
         let value: Value = value.map_or(Ok(Value::Null), serde_json::from_slice)?;
         Ok(Some(match (member(&key, "keytype")?, value.is_null()) {
@@ -136,7 +136,8 @@ impl LogRecord for Record {
         Some(self.value()?.to_string().into())
     }
 
-    /// A stray record of some client must not take all schemas away, so it is skipped.
+    /// Decodes a record. Skips an unreadable one, so that a client's stray record cannot make all
+    /// schemas unavailable.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, RecordError> {
         Ok(Record::read(key, value).unwrap_or_else(|error| {
             let key = String::from_utf8_lossy(key.get(..200).unwrap_or(key));

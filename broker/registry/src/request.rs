@@ -1,4 +1,4 @@
-//! A request to the registry, without the rest of HTTP.
+//! A request to the registry, independent of the HTTP server.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -20,8 +20,8 @@ pub struct Request {
     pub caller: Caller,
     /// Whether the caller is one of `http.viewers`.
     pub is_viewer: bool,
-    /// Whether the client has said that it bears members which it does not know. Only then do
-    /// answers have those that came with version 8 of Confluent's registry.
+    /// Whether the client has declared that it accepts unknown JSON members. Only then do responses
+    /// include the members added in version 8 of Confluent's registry.
     pub accepts_unknown: bool,
 }
 
@@ -29,7 +29,7 @@ pub struct Request {
 pub fn is_registry_path(path: &str) -> bool {
     matches!(
         path.split('/').find(|part| !part.is_empty()),
-        // Serializers ask for associations, and go on if they get a 404 in the registry's form.
+        // Serializers request `associations`, and continue if they get a registry-style 404.
         Some(
             "schemas"
                 | "subjects"
@@ -43,7 +43,7 @@ pub fn is_registry_path(path: &str) -> bool {
 }
 
 impl Request {
-    /// A request of the broker itself.
+    /// Builds an internal request, with the broker itself as the caller.
     pub(super) fn own(method: &str, path: &[&str], body: String) -> Request {
         Request {
             method: method.to_owned(),
@@ -68,7 +68,7 @@ impl Request {
         self.all(name).find(|value| !value.is_empty())
     }
 
-    /// Python writes `True`.
+    /// Whether a boolean parameter is true. Ignores case, since Python writes `True`.
     pub(super) fn flag(&self, name: &'static str) -> bool {
         self.all(name)
             .any(|value| value.eq_ignore_ascii_case("true"))
@@ -87,7 +87,7 @@ impl Request {
         })
     }
 
-    /// Answers with the part of a list that `offset` and `limit` choose.
+    /// Builds a reply with the page of `items` that the parameters `offset` and `limit` select.
     pub(super) fn page<T: Serialize>(&self, items: impl IntoIterator<Item = T>) -> Reply {
         let number = |name| match self.parameter(name).map(str::parse::<i64>).transpose() {
             Ok(number) => Ok(number.and_then(|number| usize::try_from(number).ok())),

@@ -18,17 +18,17 @@ pub struct Version {
     pub schema: Schema,
     #[serde(default)]
     pub deleted: bool,
-    /// Found when first needed, since that takes parsing.
+    /// The schema's fingerprint, computed lazily since that requires parsing.
     #[serde(skip)]
     pub fingerprint: OnceLock<Fingerprint>,
     #[serde(skip)]
     pub guid: OnceLock<Uuid>,
 }
 
-/// Equal for texts that differ only in how they are written.
+/// A hash that is equal for schema texts that differ only in formatting.
 pub type Fingerprint = Vec<u8>;
 
-/// Everything that an id stands for.
+/// The content that a schema id identifies.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Schema {
@@ -71,7 +71,7 @@ pub struct Metadata {
     pub sensitive: BTreeSet<String>,
 }
 
-/// Lists of rules by their kind. Clients run the rules, and the registry only keeps them.
+/// Lists of rules, keyed by kind. Clients execute the rules; the registry only stores them.
 pub type RuleSet = BTreeMap<String, Value>;
 
 impl Schema {
@@ -93,8 +93,9 @@ impl Schema {
 }
 
 impl Version {
-    /// The name of the schema in the headers of records. Without rules it is the one that
-    /// Confluent's registry gives the same text, so that records stay readable after a move.
+    /// The GUID that identifies the schema in record headers. Without rules, it equals the one that
+    /// Confluent's registry assigns to the same text, so that records stay readable after a
+    /// migration.
     pub fn guid(&self) -> Uuid {
         *self.guid.get_or_init(|| {
             let mut hash = Md5::new_with_prefix(&self.schema.text);
@@ -122,7 +123,7 @@ impl Version {
     }
 }
 
-/// Lays metadata over each other; later ones win.
+/// Merges layers of metadata. Later layers take precedence.
 pub fn merge_metadata(layers: [Option<&Metadata>; 3]) -> Option<Metadata> {
     layers
         .into_iter()
@@ -136,7 +137,7 @@ pub fn merge_metadata(layers: [Option<&Metadata>; 3]) -> Option<Metadata> {
         })
 }
 
-/// Lays rules over each other; a later rule replaces an earlier one of its name.
+/// Merges layers of rules. A later rule replaces an earlier one of the same name.
 pub fn merge_rules(layers: [Option<&RuleSet>; 3]) -> Option<RuleSet> {
     layers
         .into_iter()
@@ -163,7 +164,7 @@ fn is_avro(schema_type: &str) -> bool {
     matches!(schema_type, "" | "AVRO")
 }
 
-/// Clients write `null` for what they leave out.
+/// Deserializes `null` as the default value, since clients write `null` for omitted members.
 fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     from: D,
 ) -> Result<T, D::Error> {

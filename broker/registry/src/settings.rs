@@ -7,14 +7,14 @@ use super::schema::{Metadata, RuleSet};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Config {
-    /// The subject for which this one stands.
+    /// The subject for which this subject is an alias.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alias: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub normalize: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compatibility_level: Option<Level>,
-    /// A property of the metadata. Versions are compared only if they agree in it.
+    /// The name of a metadata property. Only versions with the same value for it are compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compatibility_group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -28,7 +28,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Takes from the other config what this one leaves open.
+    /// Fills this config's unset fields from `other`.
     pub fn or(self, other: Config) -> Config {
         Config {
             alias: self.alias.or(other.alias),
@@ -89,8 +89,8 @@ pub enum Mode {
     #[default]
     Readwrite,
     Readonly,
-    /// Set for the whole registry, this also holds for subjects with a mode of their own.
+    /// Read-only. If set for the whole registry, it also overrides the subjects' own modes.
     ReadonlyOverride,
-    /// Schemas come with their ids and versions, and are not compared.
+    /// Clients supply the ids and versions of schemas, and compatibility is not checked.
     Import,
 }

@@ -12,16 +12,16 @@ use super::records::{Record, Scope};
 use super::schema::{Schema, SchemaReference, Version};
 use super::settings::{Config, Mode};
 
-/// The longest chain of references.
+/// Maximum length of a chain of references.
 const REFERENCE_DEPTH_MAX: usize = 100;
-/// The most text that one schema may refer to, directly or not.
+/// Maximum total size of the schemas that one schema references, directly or indirectly.
 const REFERENCED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Default)]
 pub struct Store {
-    /// No subject is without versions.
+    /// Each subject's versions by number. A subject is removed with its last version.
     subjects: BTreeMap<String, BTreeMap<i32, Version>>,
-    /// Id, subject and version of all versions.
+    /// An index of all versions by schema id, as tuples of id, subject and version number.
     ids: BTreeSet<(i32, String, i32)>,
     id_max: i32,
     configs: BTreeMap<Scope, Config>,
@@ -94,7 +94,7 @@ impl Store {
             .filter(move |each| each.subject == scope || context_of(&each.subject) == scope)
     }
 
-    /// Oldest first, with those that are marked as deleted.
+    /// A subject's versions, oldest first, including the soft-deleted ones.
     pub fn versions<'a>(
         &'a self,
         subject: &str,
@@ -123,7 +123,7 @@ impl Store {
             .filter_map(|(_, subject, version)| self.version(subject, *version))
     }
 
-    /// The versions that refer to a subject, each with the number that it names.
+    /// The versions that refer to `subject`, each with the version number that it refers to.
     pub fn referrers(&self, subject: &str) -> Vec<(&Version, i32)> {
         let mut referrers = Vec::new();
         for version in self.all() {
@@ -144,7 +144,8 @@ impl Store {
         self.modes.get(&scope.map(str::to_owned)).copied()
     }
 
-    /// The config that holds for a subject: its own, over that of its context and the registry's.
+    /// The effective config of a subject. Its own settings override its context's and the
+    /// registry's.
     pub fn config(&self, scope: Option<&str>) -> Config {
         let layers = layers_of(scope).filter_map(|scope| self.own_config(scope));
         let mut config = layers.cloned().fold(Config::default(), Config::or);
@@ -158,7 +159,7 @@ impl Store {
         overriding.or_else(|| modes().next()).unwrap_or_default()
     }
 
-    /// A schema of this subject with the texts of all that it refers to.
+    /// Returns a schema of `subject` together with the texts of all its references.
     pub fn resolve(&self, subject: &str, schema: &Schema) -> Result<SchemaText, Error> {
         let name = schema.type_name();
         let schema_type = SchemaType::from_name(name).ok_or_else(|| {
@@ -226,19 +227,19 @@ fn layers_of(scope: Option<&str>) -> impl Iterator<Item = Option<&str>> {
     [scope, scope.map(context_of), None].into_iter()
 }
 
-/// The context with its colons; empty for the default context.
+/// A subject's context prefix, such as `:.test:`; empty for the default context.
 pub fn context_of(subject: &str) -> &str {
     let end = subject.strip_prefix(":.").and_then(|rest| rest.find(':'));
     end.and_then(|end| subject.get(..end + 3))
         .unwrap_or_default()
 }
 
-/// A subject without the name of the default context.
+/// Strips the default context's prefix `:.:` from a subject.
 pub fn plain(subject: &str) -> &str {
     subject.trim_start_matches(":.:")
 }
 
-/// A reference stays in the context of its schema, unless it names another one.
+/// The qualified subject of a reference. It is in the context of `from`, unless it names another.
 pub fn subject_of(reference: &SchemaReference, from: &str) -> String {
     match context_of(&reference.subject) {
         "" => [context_of(from), &reference.subject].concat(),

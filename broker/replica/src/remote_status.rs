@@ -9,7 +9,7 @@ use streamgauge_process::logging;
 use streamgauge_process::meters::Counter;
 use tokio::time::Instant;
 
-/// Further failures are only counted.
+/// The maximum number of failures that are stored. Further ones are only counted.
 const FAILURES_MAX: usize = 1_000;
 
 #[derive(Default)]
@@ -17,21 +17,21 @@ pub struct RemoteStatus {
     pub uploaded_bytes: Counter,
     pub downloaded_bytes: Counter,
     pub errors: Counter,
-    /// The time in which an upload has waited for the throttle.
+    /// The total time for which uploads have waited for the throttle.
     pub throttled_ms: Counter,
     cached_bytes: AtomicU64,
-    /// By what has failed.
+    /// The current failures, keyed by the `subject` that failed.
     failures: Mutex<BTreeMap<String, Failure>>,
 }
 
 struct Failure {
     reason: String,
-    /// `None` if only a success ends it.
+    /// When the failure expires; `None` if it lasts until a success clears it.
     ends_at: Option<Instant>,
 }
 
 impl RemoteStatus {
-    /// Notes a failure. With a `lifetime`, it ends by itself unless it is noted again.
+    /// Records a failure. With a `lifetime`, it expires unless it is recorded again.
     pub fn fail(&self, subject: &str, reason: &str, lifetime: Option<Duration>) {
         self.errors.add(1);
         let mut failures = self.current();
@@ -48,7 +48,7 @@ impl RemoteStatus {
         failures.insert(subject.to_owned(), failure);
     }
 
-    /// Notes that one of the caches has changed its size.
+    /// Updates the total of cached bytes after one of the caches has changed size.
     pub fn note_cached(&self, bytes_before: u64, bytes: u64) {
         let change = bytes.wrapping_sub(bytes_before);
         self.cached_bytes.fetch_add(change, Ordering::Relaxed);
@@ -62,7 +62,7 @@ impl RemoteStatus {
         self.current().remove(subject);
     }
 
-    /// A description of what fails now.
+    /// Describes the first current failure and counts the others; `None` if there are none.
     pub fn failure(&self) -> Option<String> {
         let failures = self.current();
         let (subject, Failure { reason, .. }) = failures.first_key_value()?;

@@ -19,26 +19,26 @@ use crate::shard::handle::PartitionHandle;
 use crate::shard::mirror::read_only;
 use crate::shard::view::PartitionKey;
 
-/// Topics that the brokers keep for themselves (`Topic.INTERNAL_TOPICS`).
+/// The brokers' internal topics (Kafka's `Topic.INTERNAL_TOPICS`).
 pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
-/// The topic of the notifier, which tells people of alerts.
+/// The state topic of the notifier, which delivers alert notifications.
 pub const ALERT_STATE_TOPIC: &str = "__alert_state";
-/// The alerts of links to other clusters.
+/// The topic for alerts about links to other clusters.
 pub const LINK_ALERTS_TOPIC: &str = "__link_alerts";
 
-/// The topic of logins, refusals and changes.
+/// The audit topic, which records logins, refused requests and changes.
 pub const AUDIT_TOPIC: &str = "__audit";
 
 /// The metrics that the brokers write about themselves.
 pub const METRICS_TOPIC: &str = "__streamgauge_metrics";
 
-/// Internal topics whose names were free in an earlier release.
+/// Internal topics whose names an earlier release allowed users to take.
 const NEWLY_RESERVED: [&str; 2] = [METRICS_TOPIC, SHARE_STATE_TOPIC];
-/// The UUID version in their ids. Other topics have version 4, so the id tells the brokers' topic
-/// from one that a user has created under its name.
+/// The UUID version in the ids of `NEWLY_RESERVED` topics. Other topics have version 4, so the id
+/// distinguishes the internal topic from a user's topic of the same name.
 const RESERVED_ID_VERSION: usize = 8;
 
 /// The topic of the schema registry. Clients may create and write it, so it is not internal.
@@ -50,7 +50,7 @@ pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// The prefix of the topics between the two stages of an aggregation.
 pub const AGGREGATION_TOPIC_PREFIX: &str = "__aggregation";
 
-/// The internal topic of a version of a job. That of the first one has no number.
+/// The name of a job version's internal topic. For version 1, the name omits the version number.
 pub fn aggregation_topic(derived_topic: &str, version: u32) -> String {
     match version {
         1 => format!("{AGGREGATION_TOPIC_PREFIX}-{derived_topic}"),
@@ -58,8 +58,8 @@ pub fn aggregation_topic(derived_topic: &str, version: u32) -> String {
     }
 }
 
-/// The topic that takes the results of a version until they replace the earlier ones. Earlier
-/// releases reserve the names with a leading zero too, so no user has such a topic.
+/// The name of the topic that holds a job version's results until they replace the earlier ones.
+/// Earlier releases also reserve names with this leading zero, so no user has such a topic.
 pub fn staging_topic(derived_topic: &str, version: u32) -> String {
     format!("{AGGREGATION_TOPIC_PREFIX}0{version}-{derived_topic}")
 }
@@ -74,7 +74,7 @@ pub fn compression_of(config: &TopicConfig) -> (Option<Compression>, Option<i32>
         CompressionType::Producer => (None, None),
         CompressionType::Uncompressed => (Some(Compression::None), None),
         CompressionType::Gzip => {
-            // Kafka's -1 is the codec's own level.
+            // Kafka's level of -1 selects the codec's default.
             let level = Some(config.compression_gzip_level).filter(|level| *level > 0);
             (Some(Compression::Gzip), level)
         }
@@ -84,7 +84,7 @@ pub fn compression_of(config: &TopicConfig) -> (Option<Compression>, Option<i32>
     }
 }
 
-/// The reverse of [`aggregation_topic`].
+/// The derived topic and job version of an internal topic: the inverse of [`aggregation_topic`].
 pub fn job_of(topic: &str) -> Option<(&str, u32)> {
     match topic
         .strip_prefix(AGGREGATION_TOPIC_PREFIX)?
@@ -108,14 +108,14 @@ pub fn is_internal(topic: &str) -> bool {
         || job_of(topic).is_some()
 }
 
-/// Like [`is_internal`], for a topic that exists. A user's topic stays the user's when a release
-/// reserves its name.
+/// Like [`is_internal`], for an existing topic. A user's topic does not become internal when a
+/// later release reserves its name.
 pub fn is_internal_topic(name: &str, id: Uuid) -> bool {
     is_internal(name)
         && (!NEWLY_RESERVED.contains(&name) || id.get_version_num() == RESERVED_ID_VERSION)
 }
 
-/// The id for a new topic of this name, from a random one.
+/// Derives a new topic's id from a random UUID, marking the ids of `NEWLY_RESERVED` topics.
 pub fn topic_id_for(name: &str, random: Uuid) -> Uuid {
     match NEWLY_RESERVED.contains(&name) {
         true => uuid::Builder::from_custom_bytes(random.into_bytes()).into_uuid(),
@@ -137,16 +137,17 @@ pub fn is_essential(topic: &str) -> bool {
     .contains(&topic)
 }
 
-/// Where a partition is.
+/// The state of a partition on this broker.
 #[derive(Clone)]
 pub enum Slot {
     /// This broker has a replica.
     Here(PartitionHandle),
     /// Only other brokers have replicas.
     Elsewhere,
-    /// A replica belongs here, but could not be opened.
+    /// A replica is assigned to this broker, but could not be opened.
     Offline,
-    /// A replica belongs here, but its files are damaged or were lost with a former disk.
+    /// A replica is assigned to this broker, but its files are corrupt or were lost with a former
+    /// disk.
     Damaged,
 }
 
@@ -155,11 +156,11 @@ pub struct TopicHandle {
     pub name: Arc<str>,
     pub topic_id: Uuid,
     config: ArcSwap<TopicConfig>,
-    /// By index.
+    /// The slot of each partition, by partition index.
     partitions: ArcSwap<Vec<Slot>>,
     served: Served,
-    /// What replicas appended that are no longer here. Locked while one goes, so that the topic's
-    /// sums never shrink.
+    /// The append counts of replicas that have left this broker. Locked while a replica is removed,
+    /// so that the topic's totals never decrease.
     gone: Mutex<Traffic>,
 }
 
@@ -172,8 +173,8 @@ impl Slot {
         }
     }
 
-    /// Whether a replica belongs here but takes no part in its group. A sole replica that still
-    /// serves reads does not count, whatever else has failed.
+    /// Whether a replica is assigned here but takes no part in its group. A sole replica that has
+    /// failed but still serves reads does not count as closed.
     fn is_closed(&self) -> bool {
         match self {
             Self::Offline | Self::Damaged => true,
@@ -202,7 +203,7 @@ impl TopicHandle {
         }
     }
 
-    /// The present slots, by index, for callers that go over many partitions.
+    /// The current slots by partition index, for callers that iterate over many partitions.
     pub fn slots(&self) -> Arc<Vec<Slot>> {
         self.partitions.load_full()
     }
@@ -215,7 +216,7 @@ impl TopicHandle {
         is_internal_topic(&self.name, self.topic_id)
     }
 
-    /// Fails with the reason if the topic is a mirror.
+    /// Returns an error message if the topic is a read-only mirror.
     pub fn check_writable(&self) -> Result<(), String> {
         match &self.config.load().mirror_link {
             Some(link) => Err(read_only(&self.name, link)),
@@ -282,7 +283,7 @@ impl TopicHandle {
             .collect()
     }
 
-    /// Whether the replica here of that partition is not open.
+    /// Whether the partition has a replica assigned here that is offline, corrupt or has failed.
     pub fn is_closed(&self, index: i32) -> bool {
         self.slot(index).is_some_and(|slot| slot.is_closed())
     }
@@ -292,7 +293,7 @@ impl TopicHandle {
         indexes.map(move |index| PartitionKey { topic_id, index })
     }
 
-    /// Counts the answers to this topic's clients.
+    /// The counters of the responses to this topic's clients.
     pub fn served(&self) -> &Served {
         &self.served
     }
@@ -344,9 +345,9 @@ fn appended(slot: &Slot) -> Traffic {
     }
 }
 
-/// Cuts a name that is too long for any topic, and leaves it too long. A request may name 250,000
-/// partitions of a topic whose name has 32 KB, so the whole name must not be hashed or copied for
-/// each of them.
+/// Truncates an overlong topic name to just above the limit, so that it stays invalid. A request
+/// may name 250,000 partitions of a topic whose name has 32 KB, so the whole name must not be
+/// hashed or copied for each of them.
 pub fn cut_name(name: &str) -> &str {
     let end = name.ceil_char_boundary(TOPIC_NAME_BYTES_MAX + 1);
     name.get(..end).unwrap_or(name)
@@ -360,16 +361,16 @@ struct Maps {
     gone: Traffic,
 }
 
-/// Finds topics. Only the applier of the metadata log changes this.
+/// This broker's topics, by name and by id. Only the applier of the metadata log changes it.
 pub struct TopicRegistry {
     maps: RwLock<Maps>,
-    /// Is told of replicas that come and go.
+    /// Notified when replicas are added or removed.
     changes: Arc<Changes>,
     remote_status: Arc<RemoteStatus>,
     repairs: Counter,
 }
 
-/// The number of damaged replicas that this broker has removed, to copy them from their leaders.
+/// The number of corrupt replicas that this broker has removed to rebuild them from their leaders.
 pub fn repairs(topics: &TopicRegistry) -> u64 {
     topics.repairs.get()
 }
@@ -384,7 +385,7 @@ impl TopicRegistry {
         }
     }
 
-    /// How the remote store of the tiered topics serves this broker.
+    /// This broker's traffic and failure statistics for the remote store of tiered topics.
     pub fn remote_status(&self) -> &Arc<RemoteStatus> {
         &self.remote_status
     }
@@ -406,7 +407,7 @@ impl TopicRegistry {
         self.read(|maps| maps.by_id.values().cloned().collect())
     }
 
-    /// All topics, and the traffic of those that were here before.
+    /// All topics, and the total traffic of deleted ones.
     pub fn all_and_gone(&self) -> (Vec<Arc<TopicHandle>>, Traffic) {
         self.read(|maps| (maps.by_id.values().cloned().collect(), maps.gone))
     }
@@ -420,7 +421,7 @@ impl TopicRegistry {
         self.changes.note(topic.keys(0..topic.partition_count()));
     }
 
-    /// Notes that a replica of the partition has been opened, has failed or was removed.
+    /// Updates a partition's slot after its replica was opened, has failed or was removed.
     pub fn set_slot(&self, topic: &TopicHandle, index: i32, slot: Slot) {
         if matches!(slot, Slot::Elsewhere) && topic.slot(index).is_some_and(|it| it.is_damaged()) {
             self.repairs.add(1);

@@ -1,4 +1,4 @@
-//! Reads results from pieces of a log.
+//! Decodes results from slices of a log.
 
 use bytes::Bytes;
 use streamgauge_jobs::log::LogError;
@@ -6,7 +6,7 @@ use streamgauge_physical_plan::plan::{ResultReader, StoredResult};
 use streamgauge_protocol::batch::{BatchIter, Pieces};
 use streamgauge_protocol::memory::Wait;
 
-/// Passes on the results in whole batches, in the order of the log.
+/// Calls `take` for each result in `slices`, which must hold whole batches, in log order.
 pub(super) fn read_results(
     reader: &mut ResultReader,
     slices: &[Bytes],

@@ -1,5 +1,5 @@
-//! The files in which packed tables outlast a restart. Any of them may be deleted or damaged: the
-//! table is then read from its topic.
+//! The disk cache that keeps packed tables across restarts. Any of its files may be missing or
+//! corrupt, in which case the table is read from its topic.
 //!
 //! ```text
 //! <topic id>   frames, each: length u32 | CRC-32 of all payloads so far u32 | payload
@@ -16,19 +16,19 @@ use uuid::Uuid;
 
 use crate::lock;
 
-/// A file of another format counts as damaged.
+/// The first payload of each file. A file with another format is treated as corrupt.
 const FORMAT: &[u8] = b"streamgauge results 1";
 
-/// All methods block.
+/// A directory with one cache file per topic. All methods block.
 pub(crate) struct Cache {
     directory: PathBuf,
-    /// Beyond this size of all files, the oldest are deleted.
+    /// The limit on the total size of the files, beyond which the oldest are deleted.
     bytes_max: u64,
     /// Held while files are written or deleted.
     changing: Mutex<()>,
 }
 
-/// The payloads of a file.
+/// Reads the payloads of a cache file.
 pub(crate) struct Frames {
     file: BufReader<File>,
     checksum: crc32fast::Hasher,
@@ -94,14 +94,15 @@ impl Cache {
         written
     }
 
-    /// Deletes the files of all other topics.
+    /// Deletes the files of all topics except `topic_ids`.
     pub fn keep_only(&self, topic_ids: impl Iterator<Item = Uuid>) {
         let _changing = lock(&self.changing);
         let paths = BTreeSet::from_iter(topic_ids.map(|it| self.path(it)));
         self.retain(|path| paths.contains(path));
     }
 
-    /// No file is written between the check and the deletion.
+    /// Deletes a topic's file if `condition` holds. No file is written between the check and the
+    /// deletion.
     pub fn delete_if(&self, topic_id: Uuid, condition: impl FnOnce() -> bool) {
         let _changing = lock(&self.changing);
         if condition() {
@@ -110,7 +111,8 @@ impl Cache {
         }
     }
 
-    /// Keeps the newest of these files that fit. The next call retries a failed deletion.
+    /// Deletes all files except the newest wanted ones that fit in `bytes_max`. The next call
+    /// retries a failed deletion.
     fn retain(&self, is_wanted: impl Fn(&PathBuf) -> bool) {
         let entries = fs::read_dir(&self.directory)
             .into_iter()
@@ -136,7 +138,7 @@ impl Cache {
 }
 
 impl Frames {
-    /// `None` after the last payload.
+    /// Reads and verifies the next payload; `None` after the last.
     pub fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut head = [[0; 4]; 2];
         self.file.read_exact(head.as_flattened_mut())?;

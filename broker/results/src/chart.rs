@@ -1,10 +1,10 @@
-//! What a chart shows of a topic: a column for the largest groups, over time.
+//! Builds a topic's chart: the values of one column over time, for the largest groups.
 //!
-//! Time is cut into steps. A step is the distance between the ends of two windows, or a multiple of
-//! it if there would be more steps than points. Each value belongs to the step in which its window
-//! ends. If a step has several windows of a group, `measure` makes one value of them.
+//! Time is divided into steps. A step is the distance between two window ends, or a multiple of it
+//! if there would otherwise be too many points. Each value belongs to the step in which its window
+//! ends. If a step has several windows of a group, `measure` merges them into one value.
 //!
-//! A step of a table has the value that the group's row had at the end of the step.
+//! For a table, a step's value is that of the group's row at the end of the step.
 
 use std::sync::Arc;
 
@@ -21,30 +21,31 @@ use super::topic::{Merge, ResultTopic};
 use super::watched::{Contents, Progress};
 use super::{Results, ResultsError};
 
-/// Steps of sessions and tables, whose results come at any time.
+/// The step widths for sessions and tables, whose results are not aligned to fixed windows.
 const SESSION_STEPS_MS: [i64; 16] = [
     1_000, 2_000, 5_000, 10_000, 15_000, 30_000, 60_000, 120_000, 300_000, 600_000, 900_000,
     1_800_000, 3_600_000, 7_200_000, 21_600_000, 86_400_000,
 ];
-/// Narrower steps than this part of the range would show one session each.
+/// The most points in a chart of sessions. Narrower steps would show one session each.
 const SESSION_POINTS_MAX: i64 = 60;
 
-/// What to show.
+/// The parameters of a chart.
 #[derive(Debug, Clone)]
 pub struct ChartQuery {
     /// The position of the column.
     pub column: usize,
     pub from: i64,
     pub to: i64,
-    /// How many groups.
+    /// The maximum number of groups to show.
     pub groups_max: usize,
-    /// How many steps.
+    /// The maximum number of steps.
     pub points_max: i64,
     pub filter: GroupFilter,
     pub now_ms: i64,
 }
 
-/// See the file's head. Times are milliseconds since the epoch.
+/// A column's value in each time step, for the largest groups. Times are milliseconds since the
+/// epoch.
 #[derive(Debug, Serialize)]
 pub struct Chart {
     /// The length of a window; null for sessions and tables.
@@ -55,13 +56,14 @@ pub struct Chart {
     pub merged: Option<Merge>,
     /// The job's watermark; null if it is not known.
     pub watermark: Option<i64>,
-    /// True if the job gets no records, so that the watermark stays.
+    /// True if the job is receiving no records, so that its watermark does not advance.
     pub is_quiet: bool,
-    /// Older results are left out, because there are too many; null if there are none.
+    /// If older results were omitted because there are too many: the time at which the chart's data
+    /// begins. Otherwise null.
     pub since: Option<i64>,
-    /// Where the steps begin whose windows are over.
+    /// The start times of the steps whose windows have closed.
     pub starts: Vec<i64>,
-    /// Where the steps begin that may still change.
+    /// The start times of the steps that may still change.
     pub open: Vec<i64>,
     pub groups: Vec<ChartGroup>,
     /// The number of groups that are not shown.
@@ -73,7 +75,7 @@ pub struct Chart {
 
 #[derive(Debug, Serialize)]
 pub struct ChartGroup {
-    /// See `StoredResult::write_group`.
+    /// The group's key values as JSON; see `StoredResult::write_group`.
     #[serde(rename = "key")]
     pub values_json: String,
     pub name: String,
@@ -84,7 +86,7 @@ pub struct ChartGroup {
     pub open: Vec<Number>,
 }
 
-/// A number in JSON. NaN is null, and whole numbers have no point.
+/// A number to serialise as JSON: NaN becomes null, and whole numbers have no decimal point.
 #[derive(Debug, Clone, Copy)]
 pub struct Number(pub f64);
 
@@ -102,14 +104,15 @@ impl Serialize for Number {
 }
 
 impl ChartQuery {
-    /// The chart needs the results of windows that end after this time.
+    /// The start of the range to read: the chart needs the windows that end after this time.
     pub fn after_ms(&self, topic: &ResultTopic) -> i64 {
-        // The first step may begin before the range, and the last window that is over is shown too.
+        // Go back two steps: the first may begin before the range, and the last closed window
+        // before it may be shown too.
         let (step_ms, _) = self.step(topic);
         self.from.saturating_sub(step_ms.saturating_mul(2))
     }
 
-    /// The chart needs the results of windows that end at or before this time.
+    /// The end of the range to read: the chart needs the windows that end at or before this time.
     pub fn until_ms(&self, topic: &ResultTopic) -> i64 {
         // The last step may end after the range.
         let (step_ms, _) = self.step(topic);
@@ -134,8 +137,8 @@ impl ChartQuery {
 }
 
 impl Results {
-    /// Reads the results of a chart, and makes it. `expired_until` is the time up to which a
-    /// partition that has no results left may have lost some.
+    /// Reads the results that a chart needs, and builds it. `expired_until` is the time up to which
+    /// retention may have deleted the results of a partition that is now empty.
     pub async fn chart(
         &self,
         topic: &Arc<ResultTopic>,
@@ -161,7 +164,8 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, query: &ChartQuery) -> Ch
     largest_groups(topic, contents, query, History::default())
 }
 
-/// A label for a chart's values, if they may differ from the query over each step's records.
+/// A warning label for the chart, if its values may differ from running the query over each step's
+/// records.
 pub fn caveat(topic: &ResultTopic, query: &ChartQuery) -> Option<&'static str> {
     Measure::new(topic, &topic.plan.measures(), query.column).caveat_of_line(Coverage {
         has_groups: false,
@@ -217,8 +221,8 @@ fn largest_groups(
     }
 }
 
-/// True if a total is shown even without a result in the range: the job has reported part of it,
-/// and rules would not have forgotten its groups yet.
+/// Whether to show a total although the range has no results. That requires that the job has
+/// reported part of the range, and that alert rules would not have forgotten its groups yet.
 pub(super) fn shows_silence(contents: &Contents, query: &ChartQuery, history: History) -> bool {
     let until = |it: Progress| {
         it.reported
@@ -245,7 +249,8 @@ pub(super) fn draw(
     history: History,
     lines: Vec<Line>,
 ) -> Chart {
-    // No result means no records only after the first result, and only if none was deleted.
+    // A step without a result is known to have had no records only after the first result, and only
+    // if no results were deleted.
     let first_end = history.first_end(contents);
     let empty = |(start, end): (&i64, &i64)| {
         let is_known = *end >= first_end && !history.has_lost_from(topic, *start);
@@ -315,7 +320,7 @@ pub(super) fn draw(
     chart
 }
 
-/// The last moment of the windows that are over.
+/// The time up to which windows have closed, as the last millisecond of those windows.
 pub(super) fn closed_until(
     topic: &ResultTopic,
     progress: Option<Progress>,
@@ -326,7 +331,7 @@ pub(super) fn closed_until(
     let reported = progress.map(|progress| progress.reported);
     match topic.has_early_results() {
         _ if topic.is_table() => i64::MAX,
-        // Each result says that its window is over.
+        // Without early results, any result proves that its window has closed.
         false => reported.unwrap_or(i64::MIN).max(last),
         true => reported.unwrap_or(last.min(now_ms.saturating_sub(1))),
     }
@@ -342,7 +347,7 @@ impl Steps {
         let (step_ms, are_merged) = query.step(topic);
         let windows = &topic.plan.window;
         let next_window = |time: i64| windows.next_ending_after(time).map(|window| window.end());
-        // Merged steps lie at the same times whatever the range, as windows of that size would.
+        // Align merged steps as windows of that size would be, independently of the range.
         let anchor = next_window(0).zip(topic.step_ms(0));
         let anchor = anchor.map_or(0, |(end, distance)| end - distance);
         let next_end = |time: i64| match are_merged {
@@ -369,7 +374,7 @@ impl Steps {
             && steps.ends.len() as i64 <= query.points_max.max(1).saturating_add(2)
         {
             if end > query.from {
-                // If no window in the range is over, the last one before it is shown too.
+                // If no window in the range has closed, also show the last closed one before it.
                 let before = last_over.take().filter(|_| end > over_by);
                 before
                     .into_iter()

@@ -1,5 +1,5 @@
-//! What the declaration of a derived topic means to its readers. An error in it is remembered too,
-//! because listings ask every time.
+//! A derived topic's declaration, compiled for reading its results. Errors are cached too, because
+//! listings request every topic each time.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl Compiled {
         }
     }
 
-    /// `None` for rules.
+    /// The job's plan; `None` for a job with alert rules.
     pub fn plan(&self) -> Option<&Plan> {
         match &self.topic {
             Ok(topic) => Some(&topic.plan),

@@ -1,18 +1,19 @@
-//! Which groups somebody wants to see.
+//! Filters results by their groups.
 
 use streamgauge_physical_plan::plan::StoredResult;
 
 /// Conditions on the group columns, as text. All of them must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupFilter {
-    /// Positions of group columns, each with a value. A column must have one of its values.
+    /// Pairs of a group column's position and an allowed value. A listed column must match one of
+    /// its values.
     pub values: Vec<(usize, String)>,
-    /// A part of the group's name, whatever the case of its letters.
+    /// A substring that the group's name must contain, ignoring case.
     pub part: Option<String>,
 }
 
 impl GroupFilter {
-    /// `labels` are the group columns as text.
+    /// Whether a group passes the filter. `labels` are its group columns as text.
     pub fn takes(&self, labels: &[Box<str>]) -> bool {
         let has_value =
             |(at, value): &(usize, String)| labels.get(*at).is_some_and(|label| **label == **value);
@@ -37,7 +38,7 @@ impl GroupFilter {
     }
 }
 
-/// The group as a chart names it.
+/// The group's display name in a chart.
 pub fn group_name(labels: &[Box<str>]) -> String {
     match labels {
         [] => "all".to_owned(),

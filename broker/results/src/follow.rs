@@ -1,5 +1,5 @@
-//! Results as they come, for programs that want each one. A reader that was cut off goes on where
-//! it was.
+//! Streams a topic's results as they arrive. A reader that was disconnected can resume at its last
+//! position.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,14 +18,14 @@ use super::filter::GroupFilter;
 use super::topic::ResultTopic;
 use super::{Results, ResultsError};
 
-/// Bounds the results of one read, which may have been compressed. The rest is read again.
+/// The memory limit for the decompressed results of one read. The remainder is read again.
 const FOUND_BYTES_MAX: usize = 4 << 20;
 
-/// The time between two looks at the ends of the logs.
+/// The interval between polls for new results.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 const READ_BYTES_MAX: usize = 64 * 1024;
 
-/// See the file's head.
+/// A reader that tails all partitions of a topic and returns its results one by one.
 pub struct Follower {
     topic: Arc<ResultTopic>,
     logs: Vec<PartitionReader>,
@@ -33,19 +33,19 @@ pub struct Follower {
     filter: GroupFilter,
     /// The next offset of each partition.
     offsets: Vec<i64>,
-    /// Results that were read and not passed on yet.
+    /// Results that have been read but not returned yet.
     found: VecDeque<FollowedResult>,
     memory: Reservation,
     /// The partition that is read next.
     turn: usize,
 }
 
-/// A result that has come.
+/// A result that a [`Follower`] returns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FollowedResult {
-    /// Where to go on after this one.
+    /// The position at which to resume after this result.
     pub position: Position,
-    /// The value, or the key of a result that was taken back.
+    /// The result's value, or its key if it is a retraction.
     pub text: Bytes,
     pub is_taken_back: bool,
 }
@@ -65,7 +65,7 @@ impl fmt::Display for Position {
 }
 
 impl Position {
-    /// `None` unless the text is a position of a topic with so many partitions.
+    /// Parses a position. `None` unless the text has one valid offset for each of `partitions`.
     pub fn read(text: &str, partitions: i32) -> Option<Position> {
         let offsets = text.split('.').map(|offset| offset.parse().ok());
         let offsets: Option<Vec<i64>> = offsets.collect();
@@ -77,12 +77,12 @@ impl Position {
     }
 }
 
-/// Where to begin.
+/// Where a [`Follower`] starts reading.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Begin {
-    /// With the next result.
+    /// At the next result to be written.
     Now,
-    /// With windows that end after this time.
+    /// At the windows that end after this time.
     After(i64),
     At(Position),
 }
@@ -106,7 +106,7 @@ impl Results {
             offsets.push(offset.map_err(|error| topic.unreadable(partition, error))?);
         }
         if let Begin::At(Position(known)) = begin {
-            // Results that have been removed since cannot be read.
+            // Start no earlier than the log start, since results may have been deleted meanwhile.
             let places = offsets.iter_mut().zip(known);
             places.for_each(|(first, known)| *first = known.max(*first));
         }
@@ -124,7 +124,7 @@ impl Results {
 }
 
 impl Follower {
-    /// Waits for the next result. May be given up and called again.
+    /// Waits for the next result. This method is cancel safe.
     pub async fn next(&mut self) -> Result<FollowedResult, ResultsError> {
         loop {
             if let Some(found) = self.found.pop_front() {
@@ -145,7 +145,7 @@ impl Follower {
         }
     }
 
-    /// Reads a piece of a partition. Returns false at its end, and while memory is short.
+    /// Reads the next chunk of a partition. Returns false at its end, or if memory is short.
     async fn read(&mut self, partition: usize) -> Result<bool, ResultsError> {
         let (Some(log), Some(offset)) = (
             self.logs.get(partition),

@@ -1,7 +1,9 @@
-//! Since when a topic has all its results. Before that, no result does not mean no records.
+//! Determines since when a topic has all its results. Before that time, a missing result does not
+//! imply that there were no records.
 //!
-//! A partition's first result bounds what it has lost. An empty partition does not say when or why
-//! it lost its results, so this broker remembers what it has seen of it: see [`Bound`].
+//! A partition's first result is an upper bound for those that it has lost. An empty partition does
+//! not show when or why it lost its results, so this broker remembers earlier observations; see
+//! [`Bound`].
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -21,20 +23,21 @@ use crate::{Reader, Results, ResultsError, lock};
 
 const CACHE_TTL: Duration = Duration::from_secs(5);
 const READ_BYTES_MAX: usize = 4 * 1024;
-/// The first result of a partition is searched in this many reads.
+/// The most reads in the search for a partition's first result.
 const READS_MAX: usize = 16;
-/// With more bounds, all are forgotten. That only marks more totals.
+/// Above this many bounds, all are dropped. At worst, more totals are then marked as incomplete.
 const BOUNDS_MAX: usize = 100_000;
 
 #[derive(Default)]
 pub(super) struct Histories {
-    /// Those of the topics that were recently requested.
+    /// The cached histories of recently requested topics, with the time at which each was read.
     recent: Mutex<HashMap<Uuid, (Instant, History)>>,
-    /// By topic and partition.
+    /// The remembered bounds, keyed by topic id and partition.
     bounds: Mutex<HashMap<(Uuid, i32), Bound>>,
 }
 
-/// The results of a partition below an offset are of windows that end at or before a time.
+/// States that a partition's results below `offset` belong to windows that end at or before
+/// `until_ms`.
 #[derive(Debug, Clone, Copy)]
 struct Bound {
     offset: i64,
@@ -42,8 +45,8 @@ struct Bound {
 }
 
 impl Histories {
-    /// Keeps the first bound that reaches an offset, since its time is the earliest. Returns the
-    /// time of the bound that is kept.
+    /// Stores a bound, unless the stored one already covers its offset and so has the earlier time.
+    /// Returns the time of the bound that is kept.
     fn remember(&self, partition: (Uuid, i32), bound: Bound) -> i64 {
         let mut bounds = lock(&self.bounds);
         if bounds.len() > BOUNDS_MAX {
@@ -79,7 +82,7 @@ impl Default for History {
 }
 
 impl History {
-    /// `contents` has all results of the windows that end after this time.
+    /// The time after which `contents` has the results of all windows, by their ends.
     pub fn known_after(&self, contents: &Contents) -> i64 {
         let begins_after = self.first_end(contents).saturating_sub(1);
         (begins_after.max(self.deleted_until)).max(contents.complete_after)
@@ -171,7 +174,7 @@ impl Results {
         };
         let is_expired = |end_ms: i64| end_ms <= expired_until && expired_until < now_ms;
         let (start, first_end) = first_result(topic, log).await?;
-        // Retention is about to delete results, perhaps all of them.
+        // Remember a bound first, since retention is about to delete results, perhaps all of them.
         if is_expired(first_end)
             && let Ok(offset) = log.offset_at(expired_until).await
         {
@@ -186,7 +189,8 @@ impl Results {
         } else if start > 0 {
             let open_ms = (topic.window_ms(now_ms)).filter(|_| topic.has_early_results());
             let until_ms = remember(start, now_ms.saturating_add(open_ms.unwrap_or(0)));
-            // Today's retention need not explain a deletion, so it is only the last resort.
+            // The current retention may not be what caused the deletion, so it is only a fallback
+            // for the remembered bound.
             history.deleted_until = until_ms.min(expired_until);
             if !is_expired(until_ms) {
                 history.emptied_until = until_ms;
@@ -199,7 +203,7 @@ impl Results {
 /// The start offset of a partition, and the window end of its first result or else `i64::MAX`.
 async fn first_result(topic: &ResultTopic, log: &PartitionReader) -> Result<(i64, i64), LogError> {
     let mut reader = topic.reader();
-    // The log starts at 0 unless records were deleted, and then the error has its start.
+    // Read from offset 0. If records were deleted, the error reports the log start offset.
     let (mut start, mut offset, mut first_end) = (0, 0, None);
     for _ in 0..READS_MAX {
         let next_offset = match log.read(offset, READ_BYTES_MAX).await {
@@ -215,7 +219,8 @@ async fn first_result(topic: &ResultTopic, log: &PartitionReader) -> Result<(i64
                 start = start_offset;
                 start_offset
             }
-            // Charts of local results go on. They show no zeros before the first one.
+            // Ignore the error, so that charts of local results still work. They then show no zeros
+            // before their first result.
             Err(error) if error.is_of_remote_store() => break,
             Err(error) => return Err(error),
         };

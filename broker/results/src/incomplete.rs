@@ -1,4 +1,4 @@
-//! Finds the windows of a topic that may differ from its query, through all jobs that lead to it.
+//! Finds the windows of a topic whose results may be incomplete, including through upstream jobs.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use streamgauge_aggregates::incomplete::{Incomplete, Overlap};
 use super::Results;
 
 impl Results {
-    /// Empty for a topic that no job makes.
+    /// The topic's windows whose results may be incomplete. Empty if no job writes the topic.
     pub fn incomplete(&self, topic: &str) -> Incomplete {
         self.incomplete_among(topic, &mut BTreeMap::new())
             .unwrap_or_default()
     }
 
-    /// Each topic is visited once, however many jobs read it.
+    /// Computes `incomplete` recursively. `visited` ensures that each topic is handled only once.
     fn incomplete_among(
         &self,
         topic: &str,

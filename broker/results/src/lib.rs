@@ -1,20 +1,20 @@
 //! The results of aggregations by time and group: for charts, for other programs, and for Grafana.
 //!
-//! A result's timestamp is the last millisecond of its window, so the time index of the log shows
-//! where the results of a time begin. They are nearly in the order of time: a later result may
-//! replace an earlier one, and the declaration says how late ([`topic`]).
+//! A result's timestamp is the last millisecond of its window, so the log's time index locates the
+//! results of a given time. Results are nearly in time order: a later one may replace an earlier
+//! one, within a limit that the declaration sets ([`topic`]).
 //!
-//! Charts ask for the same topics again and again. So what they show is kept in memory for a while
-//! ([`watched`]), and only what is new is read. Everything else reads the log ([`list`],
+//! Charts query the same topics repeatedly, so their results are cached in memory for a while
+//! ([`watched`]), and only new records are read. Everything else reads the log ([`list`],
 //! [`follow`]).
 //!
-//! Charts and PromQL read long time ranges from packed tables, which are compressed and have a
-//! memory budget of their own. Those of dashboards are loaded before anybody asks (`preload`), and
-//! a `cache` on disk keeps them through a restart.
+//! Charts and PromQL read long time ranges from packed tables, which are compressed and have their
+//! own memory budget. The tables of dashboards are loaded ahead of the first request (`preload`),
+//! and a `cache` on disk keeps them across restarts.
 //!
 //! A table has no windows, and its timestamps are not ordered. Its whole log is replayed into
-//! memory, where its current [`rows`] are listed as well. A request that names whole [`keys`] reads
-//! only their records, through an index on disk.
+//! memory, from where its current [`rows`] are listed too. A request that specifies complete
+//! [`keys`] reads only their records, through an index on disk.
 
 pub mod panel;
 mod preload;
@@ -70,32 +70,32 @@ use compiled::Compiled;
 use topic::ResultTopic;
 use watched::{Budget, Contents, Packing, Refreshed, Wanted, Watched};
 
-/// The memory that all packed tables together may take, if that is at most a quarter of the
-/// working memory.
+/// The memory limit for all packed tables together, further capped at a quarter of the working
+/// memory.
 const PACKED_BYTES_MAX: usize = 256 << 20;
-/// A chart of more windows than this gets a packed table.
+/// A chart of more windows than this uses a packed table.
 const PLAIN_WINDOWS_MAX: i64 = 2_000;
-/// For that limit, a group is taken to have a session this often.
+/// The assumed interval between a group's sessions, when counting them for `PLAIN_WINDOWS_MAX`.
 const SESSION_DISTANCE_MS: i64 = 60_000;
 const BLOCK_ROWS: usize = 256;
-/// The memory that all other tables together may take.
+/// The memory limit for all plain (unpacked) tables together.
 const BYTES_MAX: usize = 256 << 20;
-/// A table may take this part of it, or less if there are more tables.
+/// Each plain table gets an equal share of `BYTES_MAX`, as if there were at least this many.
 const TABLES_MIN: usize = 8;
-/// With more tables, the one that was not asked for the longest is dropped.
+/// The most cached tables. Beyond that, the least recently used is dropped.
 const TABLES_MAX: usize = 1_000;
 /// A table is dropped after this time without a query.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-/// The same for a topic whose whole log has to be replayed.
+/// Like `FORGET_AFTER`, for a topic whose whole log has to be replayed.
 const FORGET_REPLAYED_AFTER: Duration = Duration::from_secs(600);
-/// Other work may wait this long for an eviction.
+/// How often tables are checked for eviction. Work that needs their memory may wait this long.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
-/// So many pages are read from logs at a time; others wait.
+/// The most pages that are read from logs concurrently; further requests wait.
 const LISTINGS_MAX: usize = 4;
-/// So many PromQL queries run at a time; others wait.
+/// The most PromQL queries that run concurrently; further ones wait.
 const QUERIES_MAX: usize = 4;
 
-/// Why results cannot be had.
+/// Why a topic's results cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ResultsError {
     #[error("topic '{0}' does not exist")]
@@ -128,12 +128,12 @@ pub enum ResultsError {
 pub enum NoSeries {
     #[error(transparent)]
     Results(#[from] ResultsError),
-    /// Says what the job lacks.
+    /// The job lacks a key or a time for a series. The message says which.
     #[error("topic {0}")]
     NoKeyOrTime(String),
 }
 
-/// See the file's head.
+/// A broker's service for reading job results, with its in-memory tables and key indexes.
 pub struct Results {
     cluster: Arc<dyn JobCluster>,
     tables: Arc<Mutex<Tables>>,
@@ -142,23 +142,26 @@ pub struct Results {
     revisions: Arc<revisions::RevisionIndex>,
     listings: Semaphore,
     queries: Arc<Semaphore>,
-    /// [`BYTES_MAX`], unless a single table would then take much of the working memory.
+    /// The memory limit for plain tables: [`BYTES_MAX`], or less if a single table would then take
+    /// much of the working memory.
     bytes_max: usize,
-    /// [`PLAIN_WINDOWS_MAX`], except in tests.
+    /// The most windows that a chart reads from a plain table: [`PLAIN_WINDOWS_MAX`], except in
+    /// tests.
     plain_windows_max: i64,
     packing: Packing,
     /// One topic is preloaded at a time.
     preloads: Semaphore,
 }
 
-/// Who reads a table.
+/// The kind of request, which decides whether a plain or a packed table is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reader {
     /// Needs a plain table.
     Rows,
-    /// Takes a packed table if the range is long, or if one has the range already.
+    /// Uses a packed table if the range is long, or if one already covers it.
     Chart,
-    /// Takes a packed table only if one has the range. A search for labels reads all topics.
+    /// Uses a packed table only if one already covers the range, since a label search reads all
+    /// topics.
     Labels,
     /// Fills a packed table.
     Preload,
@@ -166,18 +169,19 @@ enum Reader {
 
 #[derive(Default)]
 struct Tables {
-    /// Each with the time of the last query.
+    /// The cached tables, each with the time of its last query.
     known: HashMap<Key, (Arc<Watched>, Instant)>,
-    /// True while a task drops those that nobody asks for.
+    /// True while the `sweep` task, which drops unused tables, is running.
     is_swept: bool,
-    /// When tables last had to make room for other work.
+    /// When tables were last evicted to free memory for other work.
     evicted_at: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Key {
     topic_id: Uuid,
-    /// A time that is over; `None` follows the end of the topic.
+    /// The past time range that the table covers; `None` for a table that follows the end of the
+    /// topic.
     past: Option<(i64, i64)>,
     /// A topic can be read both as current rows and as time series.
     is_table: bool,
@@ -220,8 +224,8 @@ impl Results {
         }
     }
 
-    /// Keeps packed tables and the indexes of keys in this directory from now on. The future
-    /// deletes those with deleted results, until it is dropped.
+    /// Enables the disk cache of packed tables and the key indexes in this directory. Until it is
+    /// dropped, the returned future removes the files that hold deleted results.
     pub fn cache_in(&self, directory: PathBuf) -> impl Future<Output = ()> + use<> {
         let indexes = (self.indexes).keep_in(directory.join("keys"), Arc::clone(&self.cluster));
         let cache = self
@@ -234,18 +238,18 @@ impl Results {
         }
     }
 
-    /// The topic for listing and following its results.
+    /// Looks up a topic for listing and following its results.
     pub fn topic(&self, name: &str) -> Result<Arc<ResultTopic>, ResultsError> {
         self.compiled(name)?.topic.clone()
     }
 
-    /// The topic for charts and PromQL. It differs from [`Results::topic`] for upserts such as
-    /// those of a top-N, which that lists by their record keys.
+    /// Looks up a topic for charts and PromQL. The result differs from [`Results::topic`] for
+    /// upserts such as those of a top-N, which that method lists by their record keys.
     pub fn charted(&self, name: &str) -> Result<Arc<ResultTopic>, NoSeries> {
         self.compiled(name)?.series.clone()
     }
 
-    /// What a job that reads this topic knows of it.
+    /// Describes the topic as a source, for compiling a job that reads it.
     pub fn source(&self, name: &str) -> SourceTopic {
         compiled::look_up(&*self.cluster, name)
     }
@@ -260,8 +264,8 @@ impl Results {
         Ok(Compiled::of(&derived, &*self.cluster))
     }
 
-    /// Every topic with results, in the order of their names. Each is that of [`Results::charted`]
-    /// if it has one.
+    /// All topics with results, sorted by name. Each is in the form that [`Results::charted`]
+    /// returns, if it has one.
     pub fn topics(&self) -> Vec<Arc<ResultTopic>> {
         let mut all = self.cluster.derived_topics();
         all.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -270,9 +274,9 @@ impl Results {
         topics.collect()
     }
 
-    /// Passes on the results of windows that end after `after_ms`, and at or before `until_ms`. The
-    /// table may hold others as well. For a topic without windows, these are the changes in that
-    /// time, and the last one before it of each row.
+    /// Calls `take` with the results of the windows that end after `after_ms` and at or before
+    /// `until_ms`. The table may hold others as well. For a topic without windows, it has the
+    /// changes in that range, and each row's last change before it.
     pub async fn read<T>(
         &self,
         topic: &Arc<ResultTopic>,
@@ -300,8 +304,8 @@ impl Results {
         Ok(blocking(move || refreshed.take(take)).await)
     }
 
-    /// The results for PromQL. If they do not fit into the table of a chart, the other kind of
-    /// table is tried, since each kind has its own memory.
+    /// Loads the results for a PromQL query. If they do not fit into the table that a chart would
+    /// use, tries the other kind (plain or packed), since each kind has its own memory budget.
     async fn refresh(
         &self,
         topic: &Arc<ResultTopic>,
@@ -320,7 +324,7 @@ impl Results {
         } else {
             Reader::Preload
         };
-        // Holding both could deadlock.
+        // Release the first table, since holding both could deadlock.
         drop(first);
         if let Ok(second) = refresh(other).await
             && second.reach_ms() < reach_ms
@@ -344,7 +348,7 @@ impl Results {
             after_ms: key.past.map_or(after_ms, |(after, _)| after),
             spare_ms: match key {
                 _ if key.past.is_some() || reader == Reader::Preload => 0,
-                // That is enough to compare a month with a week earlier.
+                // An extra third is enough to compare a month with the same range a week earlier.
                 Key {
                     is_packed: true, ..
                 } => back_ms / 3,
@@ -356,7 +360,7 @@ impl Results {
         watched.refresh(&*self.cluster, wanted).await
     }
 
-    /// The table for a stretch of time.
+    /// Finds or creates the cached table for a time range, and returns it with its key.
     fn table(
         &self,
         reader: Reader,
@@ -379,7 +383,8 @@ impl Results {
             reader => reader == Reader::Preload,
         };
         let mut key = Key::live(topic, is_packed);
-        // To follow the topic from there would take more than twice as many results.
+        // Use a table for just this past range, since a live one would hold over twice as many
+        // results.
         if now_ms.saturating_sub(until_ms) > length_ms && !reaches(key) {
             key.past = Some(rounded(after_ms, until_ms));
         }
@@ -402,7 +407,7 @@ impl Results {
     }
 }
 
-/// Queries about nearly the same past time get the same table.
+/// Rounds a past time range outwards, so that queries for nearly the same range share a table.
 fn rounded(after_ms: i64, until_ms: i64) -> (i64, i64) {
     let length_ms = until_ms.saturating_sub(after_ms).max(1_000);
     let unit = 1_i64 << (i64::BITS - 1 - (length_ms / 8).leading_zeros());
@@ -415,7 +420,7 @@ fn rounded(after_ms: i64, until_ms: i64) -> (i64, i64) {
 }
 
 impl Tables {
-    /// `None` also if the table is of an earlier declaration of the topic.
+    /// The cached table for `key`; `None` if there is none, or it is from an earlier declaration.
     fn current(&self, key: Key, topic: &Arc<ResultTopic>) -> Option<Arc<Watched>> {
         let (known, _) = self.known.get(&key)?;
         known.is_of(topic).then(|| Arc::clone(known))
@@ -425,7 +430,7 @@ impl Tables {
         self.known.keys().filter(|key| !key.is_packed).count()
     }
 
-    /// Frees half of the cached memory, from the least recently used table on.
+    /// Evicts idle tables, least recently used first, until half of the cached memory is free.
     fn evict(&mut self) {
         let idle = self
             .known
@@ -455,7 +460,8 @@ impl Tables {
     }
 }
 
-/// Drops the tables that are unused, or whose memory is needed, until there are none.
+/// Periodically drops the tables that are unused or whose memory is needed. Ends when none are
+/// left.
 async fn sweep(tables: Arc<Mutex<Tables>>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -464,7 +470,8 @@ async fn sweep(tables: Arc<Mutex<Tables>>) {
             tables.evict();
         }
         tables.known.retain(|key, (watched, asked_at)| {
-            // Loading a table may take longer than it is kept.
+            // Do not expire a table that is in use: loading it may take longer than the idle
+            // timeout.
             if Arc::strong_count(watched) > 1 {
                 *asked_at = Instant::now();
             }

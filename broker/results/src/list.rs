@@ -1,9 +1,9 @@
-//! Results as they are in the topic, page by page, by time and group.
+//! Lists a topic's results page by page, ordered by time and group.
 //!
-//! The log is read from the end that comes first on the page, and no further than the page needs.
-//! If hardly any group is wanted, a page may end before it is full: the next one goes on from
-//! there. With `key: group`, a filter that names whole groups reads only their results; see
-//! [`super::keys`].
+//! The log is read from the end at which the page's order starts, and only as far as the page
+//! needs. If the filter matches few groups, a page may end before it is full, and the next
+//! continues from there. With `key: group`, a filter that specifies complete groups reads only
+//! their results; see [`super::keys`].
 
 use std::sync::Arc;
 
@@ -24,26 +24,26 @@ use super::{Results, ResultsError};
 
 /// The most bytes of results on a page.
 pub(super) const PAGE_BYTES_MAX: usize = 8 << 20;
-/// A page ends when about so many results of the log have been read for it.
+/// A page ends early once about this many records have been scanned for it.
 const RECORDS_MAX: i64 = 500_000;
-/// Backwards, the log is read in pieces of about this many results at most.
+/// When listing newest first, the log is read in pieces of at most about this many records.
 const PIECE_RECORDS_MAX: i64 = 20_000;
 
-/// The size of the pages that find an extent. Their first results may have been deleted.
+/// The page size used by `extent`. It is above 1 because the first results may have been deleted.
 const EXTENT_RESULTS: usize = 20;
-/// The first piece of a topic with sessions.
+/// The time span of the first piece to read from a topic with sessions.
 const SESSIONS_PIECE_MS: i64 = 60_000;
 
 /// Which results to list.
 #[derive(Debug, Clone)]
 pub struct ListQuery {
-    /// Windows that end after this time…
+    /// Only windows that end after this time are listed.
     pub after_ms: i64,
-    /// …and at or before this one.
+    /// Only windows that end at or before this time are listed.
     pub until_ms: i64,
     pub order: Order,
     pub results_max: usize,
-    /// Where the page before has ended.
+    /// The cursor at which the previous page ended.
     pub place: Option<Place>,
     pub filter: GroupFilter,
 }
@@ -59,26 +59,26 @@ pub struct List {
 
 impl Results {
     /// The end of the newest window that the job has reported, with or without results. `None` for
-    /// sessions and tables, and if the job does not tell.
+    /// sessions and tables, and if the job's progress is unknown.
     pub async fn newest_window_end(&self, topic: &ResultTopic) -> Option<i64> {
         let reported = super::watched::progress(topic, &*self.cluster, i64::MIN)
             .await?
             .reported;
-        // Calendar windows differ in length.
+        // Go back two steps and iterate forwards, since calendar windows differ in length.
         let before_ms = reported.saturating_sub(topic.step_ms(reported)?.saturating_mul(2));
         let after = |time_ms| Some(topic.plan.window.next_ending_after(time_ms)?.end());
         let ends = std::iter::successors(after(before_ms), |end_ms| after(*end_ms));
         ends.take_while(|end_ms| end_ms - 1 <= reported).last()
     }
 
-    /// Lists the results of windows. For a table, there is [`Results::list_rows`].
+    /// Lists one page of a windowed topic's results. For a table, use [`Results::list_rows`].
     pub async fn list(
         &self,
         topic: &Arc<ResultTopic>,
         query: ListQuery,
     ) -> Result<List, ResultsError> {
         let candidates = match self.candidates(topic, &query.filter).await {
-            // The cost of a page is bounded without the index too.
+            // Scan the log while the index is loading. The cost of a page is bounded either way.
             Err(ResultsError::Loading(_)) => None,
             found => found?,
         };
@@ -115,7 +115,7 @@ impl Results {
         mut query: ListQuery,
         candidates: Option<Candidates>,
     ) -> Result<Page, ResultsError> {
-        // Whoever holds a turn may keep a core busy for a moment.
+        // Limit concurrent listings, since each may keep a core busy for a moment.
         let _turn = self.listings.acquire().await;
         if let Some(place) = &query.place {
             let window_end = place.window_end(query.order);
@@ -157,8 +157,8 @@ struct Listing<'t> {
 }
 
 impl Listing<'_> {
-    /// Reads the candidates in the order of the page, until it is full. Returns false if they are
-    /// too many.
+    /// Reads the candidates in the page's order until it is full. Returns false if there are too
+    /// many.
     async fn by_key(&mut self, mut candidates: Candidates) -> Result<bool, ResultsError> {
         let order = self.query.order;
         candidates.select_windows(self.query.after_ms, self.query.until_ms, order);
@@ -173,13 +173,14 @@ impl Listing<'_> {
         }
     }
 
-    /// Reads piece after piece backwards in time. A piece begins in each partition with the first
-    /// result of a time or later, so that no result of these times lies before.
+    /// Fills the page by reading time ranges (pieces) backwards. In each partition, a piece begins
+    /// at the first result at or after its start time, so no result of its range lies before it.
     async fn newest_first(mut self) -> Result<Page, ResultsError> {
         let (after_ms, until_ms) = (self.query.after_ms, self.query.until_ms);
         let first = self.offsets_at(after_ms).await?;
         let mut ends = self.ends(until_ms).await?;
-        // Most chunks after the first results are skipped, so they do not count as read.
+        // With distant revisions, count only the records up to `until_ms`, since most later chunks
+        // are skipped.
         let mut counted_to = match self.topic.has_distant_revisions() {
             true => self.offsets_at(until_ms).await?,
             false => ends.clone(),
@@ -209,7 +210,8 @@ impl Listing<'_> {
             read += records;
             // All windows that end after `begin_ms` are complete.
             let is_full = self.page.end_time().is_some_and(|end| end > begin_ms);
-            // `first` is out of date if older results were appended or deleted meanwhile.
+            // Check `after_ms` too: `first` is stale if older results were appended or deleted
+            // meanwhile.
             if is_full || begins == first || begin_ms == after_ms {
                 return Ok(self.page);
             }
@@ -225,15 +227,15 @@ impl Listing<'_> {
         }
     }
 
-    /// Goes on where the least has been read, so that all partitions come to the end of the page
-    /// together.
+    /// Fills the page in ascending time order. Always reads the partition that is furthest behind,
+    /// so that all reach the end of the page together.
     async fn oldest_first(mut self) -> Result<Page, ResultsError> {
         struct Reading {
             next_offset: i64,
             end_offset: i64,
-            /// The greatest time that was read.
+            /// The greatest window end read so far.
             time_ms: i64,
-            /// True if `end_offset` is that of the page.
+            /// True once `end_offset` has been limited to the end of the page.
             knows_end: bool,
         }
         let (after_ms, until_ms) = (self.query.after_ms, self.query.until_ms);
@@ -273,7 +275,7 @@ impl Listing<'_> {
             if read > RECORDS_MAX && reading.time_ms > after_ms && !reading.knows_end {
                 self.page
                     .cut(Place::new(Order::OldestFirst, reading.time_ms, ""));
-                // The page still needs its revisions.
+                // Keep reading, to find the revisions of the results on the page.
                 continue;
             }
             let (next_offset, time_ms) = self.read_piece(partition, reading.next_offset).await?;
@@ -294,14 +296,15 @@ impl Listing<'_> {
         self.of_all(join_all(offsets).await)
     }
 
-    /// Where the results end whose windows end at or before a time, with their revisions.
+    /// For each partition, the offset after the results and revisions of all windows that end at or
+    /// before `until_ms`.
     async fn ends(&self, until_ms: i64) -> Result<Vec<i64>, ResultsError> {
         let logs = self.logs.iter();
         let ends = logs.map(|log| self.topic.end_with_revisions(log, until_ms));
         self.of_all(join_all(ends).await)
     }
 
-    /// About the greatest time in the log.
+    /// Estimates the greatest window end in the topic from each partition's last batch.
     async fn last_time(&mut self, ends: &[i64]) -> Result<i64, ResultsError> {
         let mut last_ms = i64::MIN;
         for (partition, end) in ends.iter().enumerate().filter(|(_, end)| **end > 0) {
@@ -315,7 +318,7 @@ impl Listing<'_> {
                 Err(error) => return Err(error),
             }
         }
-        // Without any result, every time is as good.
+        // If no result was found, any start time will do.
         Ok(if last_ms == i64::MIN {
             i64::MAX / 4
         } else {
@@ -335,7 +338,8 @@ impl Listing<'_> {
         Ok(())
     }
 
-    /// Offers the next results to the page. Returns the offset after them, and their greatest time.
+    /// Reads the next chunk and adds its results to the page. Returns the offset after it, and its
+    /// greatest window end.
     async fn read_piece(
         &mut self,
         partition: usize,
@@ -355,12 +359,13 @@ impl Listing<'_> {
             .await;
         let chunk = chunk.map_err(|error| self.unreadable(partition, error))?;
         let greatest_ms = self.offer(partition, offset, &chunk.slices)?;
-        // Pieces that are in memory are read without a pause.
+        // Let other tasks run, since reads from memory never yield.
         tokio::task::yield_now().await;
         Ok((chunk.next_offset, greatest_ms))
     }
 
-    /// Offers the results from an offset on to the page. Returns the greatest time in the batches.
+    /// Adds the matching results at or after `offset` to the page. Returns the greatest window end
+    /// in the batches.
     fn offer(
         &mut self,
         partition: usize,
@@ -387,7 +392,8 @@ impl Listing<'_> {
                     group.push(',');
                     group.push_str(&String::from_utf8_lossy(result.key.unwrap_or_default()));
                 } else if topic.plan.has_simultaneous_rows() {
-                    // Each row needs a place of its own on the page.
+                    // Append the partition and offset, so that rows of the same window and group
+                    // stay distinct.
                     group.push_str(&format!(",{partition},{:020}", result.offset));
                 }
                 page.offer(end_ms, &group, result.offset, result.value);

@@ -1,7 +1,9 @@
-//! The value of a column for several results: for the steps of a line, and for a whole range.
+//! Combines several results into one value of a column: for each step of a line, or for a whole
+//! range.
 //!
-//! The job's plan has a [`Recipe`] wherever the results determine the query's value. Without one,
-//! the windows of a step are merged as [`Merge`] says, and a caveat tells the reader.
+//! The job's plan has a [`Recipe`] wherever the query's value can be computed from the results.
+//! Without one, the windows of a step are merged as [`Merge`] specifies, and a caveat warns the
+//! user.
 
 use streamgauge_physical_plan::plan::{Fold, Measures, Recipe, RecipePart};
 
@@ -9,7 +11,8 @@ use crate::steps::Steps;
 use crate::table::{Group, Samples, Table};
 use crate::topic::{Merge, ResultTopic};
 
-/// A column of a topic. NaN stands for NULL, and `None` for the absence of results.
+/// How the values of one column are combined. NaN stands for NULL, and `None` for the absence of
+/// results.
 #[derive(Debug, Clone)]
 pub(crate) struct Measure {
     /// The position among the topic's columns.
@@ -19,18 +22,19 @@ pub(crate) struct Measure {
     pub merge: Merge,
     /// The value of a window without records.
     pub empty: Option<f64>,
-    /// The column that weights a mean without a recipe.
+    /// The position of the column that weights a mean, if there is no recipe.
     weight: Option<usize>,
     is_table: bool,
     has_overlaps: bool,
     is_filtered: bool,
     is_estimated: bool,
     pub is_percentile: bool,
-    /// Earlier results may lack the other columns that a recipe reads.
+    /// The start time of the job's current version. Earlier results may lack the other columns that
+    /// a recipe reads.
     changed_at_ms: i64,
 }
 
-/// The results that one value stands for.
+/// Describes what one value combines: several groups, several windows, and from which time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Coverage {
     pub has_groups: bool,
@@ -56,12 +60,12 @@ impl Measure {
         }
     }
 
-    /// See [`Steps::rank`].
+    /// The size by which a group is ranked; see [`Steps::rank`].
     pub fn rank(&self, topic: &ResultTopic, steps: &Steps, group: &Group) -> Option<f64> {
         steps.rank(topic, self.at, self.is_percentile, group)
     }
 
-    /// Why such a value may differ from the query over the same records.
+    /// A warning label if a combined value may differ from running the query over the same records.
     pub fn caveat(&self, of: Coverage) -> Option<&'static str> {
         let has_windows = of.has_windows && !self.is_table;
         if has_windows && self.over_windows.is_none() {
@@ -77,7 +81,7 @@ impl Measure {
         let mut recipes = of_windows.chain(self.over_groups.iter().filter(|_| of.has_groups));
         let mut parts = recipes.clone().flat_map(|it| &it.parts);
         let is_changed = of.from_ms < self.changed_at_ms && parts.any(|it| it.column != self.at);
-        // Combined panels have a flag for that.
+        // Omit this caveat for combined groups, since such panels have the flag `has_having`.
         let is_filtered = self.is_filtered && has_windows && !of.has_groups;
         (recipes.find_map(|it| it.caveat))
             .or(is_changed.then_some("includes results of an earlier version of the job"))
@@ -87,13 +91,14 @@ impl Measure {
                 .then_some("estimated from buckets, at most their last bound"))
     }
 
-    /// Unlike the period of a summary, a step does not reach back to the start of its windows.
+    /// Like `caveat`, for the steps of a line. Overlapping windows add a caveat, since a step,
+    /// unlike a summary's period, does not extend back to the start of its windows.
     pub fn caveat_of_line(&self, of: Coverage) -> Option<&'static str> {
         let reaches_back = of.has_windows && self.has_overlaps;
         (self.caveat(of)).or(reaches_back.then_some("of all windows that end in each step"))
     }
 
-    /// The value of some groups together for each step.
+    /// The combined value of the groups `members` in each step.
     pub fn line(&self, table: &Table, members: &[&Group], steps: &Steps) -> Vec<Option<f64>> {
         if self.is_table {
             let row = |end: &i64| members.first()?.value_at(*end, self.at);
@@ -174,7 +179,7 @@ impl Measure {
         Samples { ends, values }
     }
 
-    /// The value of the windows that end after the first time, and at or before the second.
+    /// The combined value of the windows that end after `range.0` and at or before `range.1`.
     pub fn total(&self, table: &Table, members: &[&Group], range: (i64, i64)) -> Option<f64> {
         let recipe = self.over_windows.as_ref()?;
         let parts = recipe.parts.iter().map(|part| {
@@ -197,7 +202,7 @@ impl Measure {
         Some(recipe.value(&parts.collect::<Option<Vec<f64>>>()?))
     }
 
-    /// The value of one result of each group. `cell` reads a column of that result.
+    /// Combines one result of each group into a single value. `cell` reads a column of that result.
     pub fn of_rows(
         &self,
         members: &[&Group],

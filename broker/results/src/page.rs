@@ -1,14 +1,15 @@
-//! The first results in some order, and the latest revision of each, found in one pass over a log
-//! that has them in nearly that order.
+//! Collects one page of results, with the latest revision of each, in a single pass over a log that
+//! is only nearly in the page's order.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// The place of a result: its window's end, then its group.
+/// A result's sort key, also used as a page cursor: its window's end, then its group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Negative if the newest results come first, so that places are in the order of the page.
+    /// The window's end, negated if the newest results come first, so that places sort in page
+    /// order.
     time: i64,
     group: String,
 }
@@ -44,7 +45,7 @@ impl Place {
     }
 }
 
-/// Collects a page. It takes memory for the results of the page alone.
+/// Collects a page. It keeps only the results that fit on the page in memory.
 #[derive(Debug)]
 pub(super) struct Page {
     order: Order,
@@ -52,7 +53,7 @@ pub(super) struct Page {
     bytes_max: usize,
     /// Where the page begins.
     from: Option<Place>,
-    /// Where the next page begins, as soon as there is one.
+    /// Where the next page begins; `None` until this one is full or has been cut.
     end: Option<Place>,
     found: BTreeMap<Place, Found>,
     bytes: usize,
@@ -61,7 +62,8 @@ pub(super) struct Page {
 #[derive(Debug)]
 struct Found {
     offset: i64,
-    /// `None` if the result was taken back. It may hide an earlier one that is yet to be found.
+    /// `None` for a retraction, which is kept because it may hide an earlier result that is read
+    /// later.
     value: Option<Bytes>,
 }
 
@@ -84,14 +86,13 @@ impl Page {
         }
     }
 
-    /// Takes a result, at whatever moment it is found. Of several with the same place, the one with
-    /// the greatest offset counts: all results of a group are in one partition.
+    /// Adds a result; results may come in any order. Of several with the same place, the one with
+    /// the greatest offset wins, since all results of a group are in one partition.
     pub fn offer(&mut self, window_end: i64, group: &str, offset: i64, value: Option<&[u8]>) {
         self.insert(Place::new(self.order, window_end, group), offset, value);
     }
 
-    /// Takes the results of another page with the same beginning. Its tombstones hide none of this
-    /// page's results.
+    /// Merges in another page with the same start. Its tombstones do not hide this page's results.
     pub fn merge(&mut self, other: Page) {
         if let Some(end) = other.end {
             self.cut(end);
@@ -104,7 +105,8 @@ impl Page {
     fn insert(&mut self, place: Place, offset: i64, value: Option<&[u8]>) {
         let is_before = self.from.as_ref().is_some_and(|from| place < *from);
         let is_after = self.end.as_ref().is_some_and(|end| place >= *end);
-        // The revision of a single row follows the removal of the old one, with the same offset.
+        // At equal offsets, a value wins over a removal: a single row's revision follows the
+        // removal of the old row at the same offset.
         let is_known = |it: &Found| (it.offset, it.value.is_some()) >= (offset, value.is_some());
         if is_before || is_after || self.found.get(&place).is_some_and(is_known) {
             return;
@@ -128,19 +130,19 @@ impl Page {
         }
     }
 
-    /// The window's end of the first result that has no room on the page.
+    /// The window end of the first result that does not fit on the page.
     pub fn end_time(&self) -> Option<i64> {
         let end = self.end.as_ref();
         end.map(|end| end.window_end(self.order))
     }
 
-    /// The window's end of the first result on the page.
+    /// The window end of the first result on the page.
     pub fn first_time(&self) -> Option<i64> {
         let (place, _) = self.found.iter().find(|(_, found)| found.value.is_some())?;
         Some(place.window_end(self.order))
     }
 
-    /// Ends the page here, unless it ends before.
+    /// Ends the page at `at`, unless it already ends earlier.
     pub fn cut(&mut self, at: Place) {
         if self.end.as_ref().is_none_or(|end| at < *end) {
             let dropped = self.found.split_off(&at);

@@ -1,7 +1,7 @@
 //! Finds the revisions of old windows, which may lie anywhere after their first results.
 //!
-//! The log's time index knows only greatest timestamps. So readers remember the least timestamp of
-//! each chunk, and skip the chunks that have only later windows than they want.
+//! The log's time index stores only maximum timestamps. So readers cache the minimum timestamp of
+//! each chunk, and skip the chunks whose windows are all later than the requested range.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -15,15 +15,15 @@ use streamgauge_protocol::memory::Wait;
 use super::topic::ResultTopic;
 
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// Smaller chunks are those at the end of a log, and are not remembered.
+/// The minimum size of a chunk to index. Smaller chunks occur at the end of a log.
 const KEPT_BYTES_MIN: usize = if cfg!(test) { 1 } else { READ_BYTES_MAX / 4 };
-/// About 10 MB, for 25 GB of results. A full index is cleared.
+/// The index's capacity: about 10 MB, which covers 25 GB of results. A full index is cleared.
 const CHUNKS_MAX: usize = 100_000;
 
 /// A topic id, a partition and the offset at which a chunk begins.
 type Start = (u128, usize, i64);
 
-/// The end offset and the least timestamp of chunks, for all topics.
+/// The end offset and the minimum timestamp of each indexed chunk, for all topics.
 #[derive(Default)]
 pub(super) struct RevisionIndex(Mutex<BTreeMap<Start, (i64, i64)>>);
 
@@ -72,7 +72,7 @@ impl RevisionIndex {
     }
 }
 
-/// `None` if a batch cannot be read, which its reader then reports.
+/// The minimum record timestamp. `None` if a batch is unreadable; its reader reports that later.
 fn least_timestamp(slices: &[Bytes]) -> Option<i64> {
     let mut least_ms = i64::MAX;
     for batch in slices.iter().cloned().flat_map(BatchIter::new) {

@@ -1,4 +1,4 @@
-//! The steps into which a chart cuts time, and the size of a group in them.
+//! Divides a chart's time range into steps, and ranks groups by their values in these steps.
 
 use std::ops::Range;
 
@@ -13,14 +13,16 @@ pub(super) struct Steps {
     pub are_merged: bool,
     pub starts: Vec<i64>,
     pub ends: Vec<i64>,
-    /// Between the ends of two windows, if they are regular.
+    /// The interval between consecutive window ends, if it is regular.
     pub distance_ms: Option<i64>,
-    /// No result is missing of the windows that end after the first time, and by the second.
+    /// `(after, until)`: the results are complete for the windows that end after `after` and at or
+    /// before `until`.
     pub complete: (i64, i64),
 }
 
 impl Steps {
-    /// `time` is the end of the window before, whether it has a step or not.
+    /// Appends a step that ends at `end`. `time` is the end of the previous window, which may have
+    /// no step.
     pub fn push(&mut self, end: i64, time: i64) {
         let start = match self.ends.last() {
             Some(last) if *last == time && time < end => time,
@@ -30,14 +32,15 @@ impl Steps {
         self.ends.push(end);
     }
 
-    /// The steps have the windows that end after the first time, and at or before the second.
+    /// Returns `(after, until)`: the steps cover the windows that end after `after` and at or
+    /// before `until`.
     pub fn bounds(&self) -> (i64, i64) {
         let after = self.starts.first().copied().unwrap_or(0);
         (after, self.ends.last().copied().unwrap_or(0))
     }
 
-    /// Makes a value of each step that has some of these window ends. `value` gets the position of
-    /// the step, and those of its ends.
+    /// Computes a value for each step that contains some of the window `ends`. `value` is called
+    /// with the step's index and the index range of its windows in `ends`.
     pub fn map(
         &self,
         ends: &[i64],
@@ -55,7 +58,8 @@ impl Steps {
         )
     }
 
-    /// The number of a merged step's windows that have a result unless they had no records.
+    /// The number of windows in a merged step whose results are complete, so that a missing result
+    /// means that there were no records.
     pub fn closed_windows(&self, step: usize) -> usize {
         let Some(distance_ms) = self.distance_ms.filter(|_| self.are_merged) else {
             return 0;
@@ -85,17 +89,17 @@ impl Steps {
         self.ends.iter().map(value)
     }
 
-    /// For a table: the last value. Rows that were deleted come after all others. `None` if the
-    /// group has no value in these steps.
+    /// For a table: the group's last value, for ranking. Deleted rows rank after all others. `None`
+    /// if the group has no value in these steps.
     fn size_of_row(&self, column: usize, group: &Group) -> Option<f64> {
         let last = group.value_at(*self.ends.last()?, column);
         let has_any = || self.sample(column, group).any(|value| !value.is_nan());
         last.or_else(|| has_any().then_some(f64::NEG_INFINITY))
     }
 
-    /// How large a group is beside the others: by the column if that adds up, otherwise by another
-    /// one that does. A percentile goes by its mean, so that the slowest groups come first. `None`
-    /// if the group has no results in these steps.
+    /// A group's size for ranking: the sum of `column` if it is additive, otherwise the sum of
+    /// another column that is. A percentile uses its mean, so that the slowest groups come first.
+    /// `None` if the group has no results in these steps.
     fn size(
         &self,
         topic: &ResultTopic,

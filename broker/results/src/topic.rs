@@ -1,4 +1,4 @@
-//! A derived topic as readers of its results need it.
+//! Describes a derived topic's columns and windows to the readers of its results.
 
 use serde::Serialize;
 use streamgauge_aggregates::accumulator::AggregateFunction;
@@ -14,29 +14,28 @@ use streamgauge_physical_plan::plan::{Fold, Plan, Recipe, ResultReader, ResultSo
 
 use super::ResultsError;
 
-/// The most results of a partition that are searched for revisions after the end of a stretch of
-/// time.
+/// The maximum number of results per partition to scan for revisions after the end of a time range.
 const REVISIONS_MAX: i64 = 100_000;
 
-/// See the file's head.
+/// A derived topic, with its job's plan and the columns of its results.
 #[derive(Debug)]
 pub struct ResultTopic {
     pub derived: DerivedTopic,
     pub plan: Plan,
-    /// In the declared order.
+    /// The value columns, in the declared order.
     pub columns: Vec<Column>,
     /// The position of a column that has the number of records, by which means are weighted.
     pub records_column: Option<usize>,
-    /// See [`Plan::key_columns`]. They are the group columns, if there are any.
+    /// See [`Plan::key_columns`]. These are the group columns, if the results have any.
     pub key_columns: Vec<String>,
 }
 
-/// A column of the results that is no group column.
+/// A value column of the results, as opposed to a group column.
 #[derive(Debug)]
 pub struct Column {
     pub name: String,
     pub merge: Merge,
-    /// True for counts and sums: without records, they are 0.
+    /// True for counts and sums, which are 0 for a window without records.
     pub adds_up: bool,
     /// False for lists.
     pub is_number: bool,
@@ -49,8 +48,8 @@ pub enum Merge {
     Sum,
     Min,
     Max,
-    /// An average, a ratio or another expression over all their records, if the results determine
-    /// that. Otherwise the mean of the values.
+    /// An average, ratio or other expression recomputed over all the windows' records, if the
+    /// results allow that. Otherwise the mean of the windows' values.
     Mean,
     First,
     Last,
@@ -62,7 +61,7 @@ impl ResultTopic {
             SourceTopic::Missing
         });
         let plan = compiled.map_err(|failure| match failure {
-            // Only alert rules need their source.
+            // Only alert rules need their source to compile, so this is an alert topic.
             CompileFailure::NoSource(_) => ResultsError::HasAlerts(derived.name.clone()),
             CompileFailure::Invalid(validation_errors) => ResultsError::Declaration {
                 topic: derived.name.clone(),
@@ -136,14 +135,14 @@ impl ResultTopic {
         self.plan.group_by.iter().map(|column| &*column.name)
     }
 
-    /// The time from the end of one window to the end of the next, near this time. `None` for
-    /// sessions and tables, which have no regular times.
+    /// The interval between consecutive window ends near `near_ms`. `None` for sessions and tables,
+    /// which have no regular times.
     pub fn step_ms(&self, near_ms: i64) -> Option<i64> {
         self.windows()?.step_ms(near_ms)
     }
 
-    /// The length of a window that ends near this time; `None` for sessions and tables.
-    /// Cumulative windows have the length to which they grow.
+    /// The length of a window that ends near `near_ms`; `None` for sessions and tables. For
+    /// cumulative windows, it is the full length to which they grow.
     pub fn window_ms(&self, near_ms: i64) -> Option<i64> {
         let windows = self.windows()?;
         let next = windows.next_ending_after(near_ms)?;
@@ -154,7 +153,7 @@ impl ResultTopic {
         Some(window.end() - window.start())
     }
 
-    /// The first time after this one at which a window may end.
+    /// The first time after `time_ms` at which a window may end.
     pub(super) fn next_end(&self, time_ms: i64) -> i64 {
         let window = self.plan.window.next_ending_after(time_ms);
         window.map_or(time_ms.saturating_add(1), |window| window.end())
@@ -164,7 +163,7 @@ impl ResultTopic {
         (!self.is_table()).then_some(&self.plan.window)
     }
 
-    /// True if windows have results before they are over.
+    /// True if the job emits results for windows that are still open.
     pub fn has_early_results(&self) -> bool {
         self.plan.emission != Emission::OnClose
     }
@@ -189,8 +188,8 @@ impl ResultTopic {
         !self.is_table() && self.is_unordered()
     }
 
-    /// True if a result may follow any number of later ones: as a revision, after a reset, or from
-    /// a slower task.
+    /// True if a result may appear in the log after any number of results of later windows: as a
+    /// revision, after a reset, or from a slower task.
     fn is_unordered(&self) -> bool {
         let versions = &self.derived.versions;
         let is_shared = versions.had_several_writers() || self.plan.shares_derived_partitions();
@@ -198,8 +197,9 @@ impl ResultTopic {
         is_revised || is_shared || self.plan.has_unordered_rows()
     }
 
-    /// The offset at which the results end whose windows end at or before `until`, with their
-    /// revisions. These may follow the results of later windows.
+    /// The offset up to which the log must be read to get all results of windows that end at or
+    /// before `until`. This includes their revisions, which may follow the results of later
+    /// windows.
     pub(super) async fn end_with_revisions(
         &self,
         log: &PartitionReader,
@@ -250,7 +250,7 @@ fn merge_of(recipe: Option<Recipe>, function: Option<AggregateFunction>, overlap
         };
     }
     match function {
-        // Overlapping windows have records in common.
+        // Overlapping windows share records, so combining them would count some twice.
         _ if overlaps => Merge::Last,
         Some(AggregateFunction::FirstValue) => Merge::First,
         Some(
@@ -267,7 +267,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A topic by what its declaration says after the time.
+    /// Creates a topic whose declaration has `rest` after the `time` field.
     pub(crate) fn topic(rest: &str) -> ResultTopic {
         let declaration = format!("topic: t\nfrom: {{ topic: s }}\ntime: record\n{rest}");
         ResultTopic::new(DerivedTopic {

@@ -1,7 +1,7 @@
 //! Access control lists, evaluated as Kafka's `StandardAuthorizer` does (KIP-11, KIP-290, KIP-801).
 //!
-//! An ACL allows or denies an operation on some resources to a principal at a host. A denial wins
-//! over every permission. The numbers of all enums are those of Kafka's protocol.
+//! An ACL allows or denies an operation on some resources to a principal at a host. A Deny ACL
+//! overrides any Allow ACL. The discriminants of all enums are Kafka's protocol codes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,11 +13,11 @@ use streamgauge_protocol::error::ErrorCode;
 
 use super::{Caller, Principal};
 
-/// Stands for every resource, user or host.
+/// Matches every resource, user or host.
 pub const WILDCARD: &str = "*";
 /// The name of the only resource of the type `Cluster`.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
-/// In filters of the protocol, this number stands for every variant of an enum.
+/// In the protocol's ACL filters, this code matches every variant of an enum.
 pub const ANY: i8 = 1;
 /// The pattern type of a filter that finds all ACLs which apply to a name.
 pub const MATCH: i8 = 2;
@@ -67,7 +67,7 @@ coded!(Operation {
     TwoPhaseCommit = 15,
 });
 
-/// A thing that a client wants to use.
+/// A resource that a client wants to access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
     Cluster,
@@ -86,7 +86,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// The error for a client that may not use the resource.
+    /// The error code for a client that is not authorized to access the resource.
     pub fn denial(self) -> ErrorCode {
         match self {
             Self::Cluster => ErrorCode::ClusterAuthorizationFailed,
@@ -133,7 +133,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// Whether the ACL is about the resource of this name.
+    /// Whether the ACL's resource pattern matches `name`.
     fn covers(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
@@ -141,8 +141,8 @@ impl Acl {
         }
     }
 
-    /// Whether the ACL is about this caller and operation. Whoever may use a resource may also
-    /// describe it, but a denial is only about the operation that it names.
+    /// Whether the ACL applies to this caller and operation. Permission to use a resource implies
+    /// permission to describe it, but a denial applies only to the operation that it names.
     fn concerns(&self, caller: &Caller, wanted: Operation) -> bool {
         use Operation::*;
         let is_implied = matches!(
@@ -159,12 +159,12 @@ impl Acl {
     }
 }
 
-/// Chooses ACLs to list or to delete. A field that is `None` lets all through.
+/// Selects ACLs to list or to delete. A field that is `None` matches any ACL.
 #[derive(Debug, Clone, Default)]
 pub struct AclFilter {
     pub resource_type: Option<ResourceType>,
     pub name: Option<String>,
-    /// Also finds the prefixes and wildcards that apply to `name`.
+    /// Whether to also match the prefixed and wildcard ACLs that apply to `name`.
     pub finds_covering: bool,
     pub pattern_type: Option<PatternType>,
     pub principal: Option<String>,
@@ -194,7 +194,7 @@ impl AclFilter {
 
 type ByName = BTreeMap<Vec<u8>, BTreeSet<Acl>>;
 
-/// All ACLs of a cluster. A decision looks only at those whose name can apply.
+/// All ACLs of a cluster, indexed by resource name so that authorization skips unrelated ones.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Acls(BTreeMap<ResourceType, ByName>);
 
@@ -218,12 +218,12 @@ impl Acls {
         self.0.retain(|_, by_name| !by_name.is_empty());
     }
 
-    /// All ACLs; those of one resource pattern follow each other.
+    /// Iterates over all ACLs. Those with the same resource pattern are adjacent.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.0.values().flat_map(ByName::values).flatten()
     }
 
-    /// Returns `None` if no ACL is about the resource, for whomever.
+    /// Evaluates the ACLs for an operation. Returns `None` if the resource has no ACLs at all.
     pub fn authorize(
         &self,
         caller: &Caller,
@@ -248,7 +248,8 @@ impl Acls {
         let acls = topics.flat_map(ByName::values).flatten();
         acls.filter(|acl| acl.concerns(caller, Operation::Write))
             .any(|acl| {
-                // No topic has a NUL in its name, so this stands for one that no other ACL names.
+                // Test a prefix with a topic that no other ACL names: real names cannot contain
+                // NUL.
                 let example = match acl.pattern_type {
                     PatternType::Literal => acl.name.clone(),
                     PatternType::Prefixed => format!("{}\0", acl.name),
@@ -259,11 +260,11 @@ impl Acls {
     }
 }
 
-/// The ACLs about a name: its own, those of its prefixes, and the wildcard's.
+/// The ACLs that apply to a resource name: literal, prefixed and wildcard matches.
 fn covering<'a>(by_name: &'a ByName, name: &'a str) -> impl Iterator<Item = &'a Acl> {
     let mut rest = name.as_bytes();
-    // Each step finds the greatest key up to `rest`. No prefix that is still to be found can be
-    // longer than what that key has in common with `rest`.
+    // Find the keys that are prefixes of `name`. Each step takes the greatest key up to `rest`. Any
+    // remaining prefix is no longer than the common prefix of that key and `rest`.
     let prefixes = std::iter::from_fn(move || {
         while !rest.is_empty() {
             let up_to = (Bound::Unbounded, Bound::Included(rest));

@@ -1,9 +1,9 @@
-//! Collects who was admitted, refused, or has changed something. `services::audit` writes these
-//! events to a topic. Refusals also go to the log, a few each second.
+//! Collects audit events: logins, authentication and authorization failures, and changes.
+//! `services::audit` writes them to a topic. Failures are also logged, a few per second.
 //!
-//! No request waits for the audit. If events come faster than they can be written, some are dropped
-//! and counted. Each caller has only so many logins and refusals noted, and changes have room
-//! of their own, so a flood hides neither changes nor other callers.
+//! No request waits for the audit. If events arrive faster than they can be written, some are
+//! dropped and counted. Logins and failures are rate-limited per caller, and changes have extra
+//! buffer space, so a flood hides neither changes nor other callers.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,13 +18,13 @@ use super::quota::Rate;
 use super::throttle::Throttles;
 use super::{Caller, Operation, Principal};
 
-/// Memory for events that wait to be written. Changes may take as much again.
+/// The buffer size for events that wait to be written. Changes may fill it to twice this size.
 const WAITING_BYTES_MAX: usize = 8 << 20;
-/// Texts that clients have chosen are cut to this length.
+/// Client-supplied strings are truncated to this length.
 const TEXT_BYTES_MAX: usize = 512;
-/// The log takes so many events of all callers, and the audit so many of each caller and kind.
+/// The rate limit for events: over all callers in the log, and per caller and kind in the audit.
 const EVENTS_PER_SECOND: f64 = 5.0;
-/// After a quiet time, the events of so long may come at once.
+/// The burst size of the rate limit, as this many seconds' worth of events.
 const WINDOW_SECONDS: f64 = 200.0;
 
 #[derive(Debug, Serialize)]
@@ -34,12 +34,12 @@ pub enum Event<'a> {
         listener: &'a str,
         mechanism: &'a str,
     },
-    /// The client could not prove who it is.
+    /// Authentication failed.
     Refused {
         listener: &'a str,
         reason: String,
     },
-    /// The client lacks a right.
+    /// Authorization failed.
     Denied {
         request: &'a str,
         operation: Operation,
@@ -48,7 +48,7 @@ pub enum Event<'a> {
     Changed {
         change: serde_json::Value,
     },
-    /// So many events found no room.
+    /// This many events were dropped, because of the rate limit or a full buffer.
     Dropped {
         count: u64,
     },
@@ -80,7 +80,7 @@ struct Waiting {
 }
 
 impl Audit {
-    /// Events are collected only if the audit `is_kept`.
+    /// Creates an audit that collects events only if `is_kept` is true.
     pub fn new(broker: i32, is_kept: bool) -> Self {
         Self {
             broker,
@@ -131,12 +131,12 @@ impl Audit {
         self.news.notify_one();
     }
 
-    /// Returns when there may be events to take.
+    /// Waits until there may be events to take.
     pub async fn news(&self) {
         self.news.notified().await;
     }
 
-    /// Takes the events that wait, each as JSON.
+    /// Removes and returns the buffered events, each as JSON.
     pub fn take(&self) -> Vec<Vec<u8>> {
         let (mut lines, count) = {
             let mut waiting = self.waiting();

@@ -1,4 +1,4 @@
-//! Reads `sasl.jaas.config`, in which Kafka's brokers and clients have their passwords:
+//! Parses `sasl.jaas.config`, in which Kafka's brokers and clients configure their passwords:
 //!
 //! ```text
 //! org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::Secret;
 
-/// The error does not quote the text, since that holds passwords.
+/// An invalid JAAS config. The message does not quote the config, since that holds passwords.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expected Kafka's PlainLoginModule, ScramLoginModule or OAuthBearerLoginModule, as in: \
@@ -36,7 +36,7 @@ pub fn options(text: &str) -> Result<BTreeMap<String, Secret>, NotJaas> {
     Ok(options)
 }
 
-/// Takes a word, or a text in quotes.
+/// Consumes a word or a quoted string from the start of `rest`.
 fn word(rest: &mut &str) -> Result<String, NotJaas> {
     let text = rest.trim_start();
     let mut letters = text.chars();

@@ -1,8 +1,9 @@
-//! Who a client is and what it may do: types and rules, without settings, sockets or metadata.
+//! Authentication, authorization and quotas: types and rules, without settings, sockets or
+//! metadata.
 //!
-//! [`sasl`] finds out who a client is, with [`scram`] and [`token`]; [`subject`] does so for
+//! [`sasl`] authenticates clients, with [`scram`] and [`token`]; [`subject`] does so for
 //! certificates. The [`Policy`] is the part of the cluster's metadata that holds ACLs, users and
-//! quotas. Handlers ask [`Rights`] what their client may do.
+//! quotas. Handlers authorize their client's requests through [`Rights`].
 
 #[cfg(any(test, feature = "test-util"))]
 pub mod test_util;

@@ -1,4 +1,4 @@
-//! The ACLs, users and quotas of a cluster, and the changes of them that the metadata log holds.
+//! The ACLs, users and quotas of a cluster, and the metadata log records that change them.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub struct Policy {
     /// The credentials for SCRAM, by user.
     pub users: BTreeMap<String, BTreeMap<Hash, Credential>>,
     pub quotas: Quotas,
-    /// Makes all brokers show the same salt for a user that does not exist.
+    /// The secret from which all brokers derive the same decoy SCRAM salt for an unknown user.
     pub decoy_secret: Option<[u8; 24]>,
 }
 
@@ -40,7 +40,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// The change without its secrets.
+    /// The change as JSON, without its secrets.
     pub fn shown(&self) -> Value {
         match self {
             Self::Credential {
@@ -75,7 +75,7 @@ impl Policy {
         }
     }
 
-    /// The changes that make this policy of an empty one.
+    /// The changes that rebuild this policy from an empty one.
     pub fn changes(&self) -> impl Iterator<Item = Change> {
         let Self {
             acls,

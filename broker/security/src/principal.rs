@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The type of the principal with which brokers act for the operator. No client can have it.
+/// The type of the principal that brokers use for the operator's actions. No client can have it.
 const BROKER: &str = "Broker";
 
 /// A principal, in Kafka's form `User:alice`.
@@ -18,7 +18,7 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// The type of all principals that authentication yields.
+    /// The type of all authenticated principals.
     pub const USER: &str = "User";
 
     pub fn user(name: &str) -> Self {
@@ -28,7 +28,7 @@ impl Principal {
         }
     }
 
-    /// A client that has not been asked who it is.
+    /// The principal of an unauthenticated client.
     pub fn anonymous() -> Self {
         Self::user("ANONYMOUS")
     }
@@ -76,11 +76,11 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// The address of a caller of which none is known.
+    /// The placeholder for a caller whose address is unknown.
     pub const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
     pub fn new(principal: Principal, host: IpAddr) -> Arc<Self> {
-        // A socket for both families shows IPv4 addresses as ::ffff:a.b.c.d.
+        // Convert to canonical form: dual-stack sockets report IPv4 addresses as `::ffff:a.b.c.d`.
         Arc::new(Self {
             principal,
             host: host.to_canonical(),

@@ -5,13 +5,13 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// A resource of which a client may use only so much each second, on each broker.
+/// A kind of quota. Each limits a client's use of a resource per second, on each broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Quota {
     ProducedBytes,
     FetchedBytes,
-    /// Hundredths of a second that a thread works on requests.
+    /// Request handling time, as a percentage of one thread.
     RequestTime,
     /// Partitions that are created or deleted.
     Mutations,
@@ -30,7 +30,7 @@ impl Quota {
     }
 }
 
-/// An amount for each second: finite, and more than nothing.
+/// A rate per second, which is finite and positive.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Rate(f64);
 
@@ -49,7 +49,7 @@ impl Rate {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Name {
-    /// Stands for each one that has no quota under its own name.
+    /// Matches every user, client id or address that has no quota under its own name.
     Default,
     Is(String),
 }
@@ -73,7 +73,7 @@ impl Entity {
     }
 }
 
-/// A quota in force. All clients with the same user and client id here share it.
+/// The quota that applies to a client. All clients with the same `user` and `client_id` share it.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Share<'a> {
     pub rate: Rate,
@@ -85,7 +85,8 @@ pub struct Share<'a> {
 pub struct Quotas(pub BTreeMap<Entity, BTreeMap<Quota, Rate>>);
 
 impl Quotas {
-    /// The quotas of a client. The most specific entity wins, and the user counts before the id.
+    /// Resolves a client's quotas. The most specific entity wins, and the user takes precedence
+    /// over the client id.
     pub fn of_client<'a>(&self, user: &'a str, client_id: &'a str) -> BTreeMap<Quota, Share<'a>> {
         let mut found = BTreeMap::new();
         if self.0.is_empty() {

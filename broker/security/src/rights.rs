@@ -1,4 +1,4 @@
-//! Answers what one caller may do, by the ACLs as they were when its request began.
+//! Authorizes one caller's operations, against the ACLs as they were when its request began.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub struct Authorizer {
     pub allows_without_acl: bool,
 }
 
-/// The rights of a caller. They take no lock, so they may be asked while the metadata is locked.
+/// A caller's permissions. Checks take no lock, so they may run while the metadata is locked.
 #[derive(Clone)]
 pub struct Rights {
     caller: Arc<Caller>,
@@ -68,7 +68,8 @@ impl Rights {
         self.bounds.is_none()
     }
 
-    /// Authorizes quietly, for lists and for rights that are one of several ways.
+    /// Authorizes without logging a denial. Use it to filter lists, or when another permission
+    /// would also suffice.
     pub fn allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.bounds.as_ref().is_none_or(|bounds| {
             let verdict = bounds
@@ -79,7 +80,7 @@ impl Rights {
         })
     }
 
-    /// Authorizes what the caller has asked for by name. A denial goes to the log and the audit.
+    /// Authorizes access to a resource that the caller has named. A denial is logged and audited.
     pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         match &self.bounds {
             Some(bounds) if !self.allow(operation, resource) => {
@@ -95,7 +96,7 @@ impl Rights {
         }
     }
 
-    /// Checks the right to create or delete a topic, which may also be given for the whole cluster.
+    /// Authorizes creating or deleting a topic, by a permission on the topic or on the cluster.
     pub fn check_here_or_on_cluster(
         &self,
         operation: Operation,
@@ -107,7 +108,7 @@ impl Rights {
         }
     }
 
-    /// Says which right the caller lacks.
+    /// The error message for a permission that the caller lacks.
     pub fn lack(&self, operation: Operation, resource: Resource<'_>) -> String {
         format!(
             "{} lacks the right {operation:?} on {resource}",

@@ -1,4 +1,4 @@
-//! The mechanisms of SASL, and the messages of those that have only one: PLAIN (RFC 4616) and
+//! The SASL mechanisms, and parsers for those with a single message: PLAIN (RFC 4616) and
 //! OAUTHBEARER (RFC 7628).
 
 use super::scram::{Hash, split_header};
@@ -51,13 +51,13 @@ impl<'a> Plain<'a> {
 }
 
 pub struct Bearer<'a> {
-    /// If this is given, it must be the user that the token names.
+    /// The authorization identity. If given, it must be the user that the token names.
     pub acts_as: Option<String>,
     pub token: &'a str,
 }
 
 impl<'a> Bearer<'a> {
-    /// Extensions (KIP-342) are passed over.
+    /// Parses an OAUTHBEARER client message. Extensions (KIP-342) are ignored.
     pub fn parse(message: &'a str) -> Option<Self> {
         let (acts_as, pairs) = split_header(message)?;
         let value = pairs

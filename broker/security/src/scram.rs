@@ -18,10 +18,10 @@ use ring::{digest, hmac, pbkdf2};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 
-/// Kafka's bounds; the lower one is its default.
+/// The iteration counts that Kafka allows. The minimum is also its default.
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
 
-/// The numbers are those of Kafka's protocol.
+/// The hash function of a SCRAM mechanism. The discriminants are Kafka's protocol codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(i8)]
 pub enum Hash {
@@ -54,7 +54,7 @@ impl Hash {
             .to_vec()
     }
 
-    /// The salted password. This takes milliseconds, on purpose.
+    /// Derives the salted password with PBKDF2, which deliberately takes milliseconds.
     pub fn salted(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
         let (signing, deriving) = self.algorithms();
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
@@ -64,7 +64,7 @@ impl Hash {
     }
 }
 
-/// The server's knowledge of a password. It is not enough to log in.
+/// The SCRAM credential that the server stores. It is not sufficient to log in.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
     pub iterations: u32,
@@ -93,8 +93,8 @@ impl Credential {
         )
     }
 
-    /// A credential for a user that does not exist, so that the exchange goes as with a wrong
-    /// password. The salt is the same each time, and no password fits.
+    /// A credential for an unknown user, so that the exchange looks like one with a wrong password.
+    /// The salt is the same each time, and no password matches.
     pub fn decoy(hash: Hash, secret: &[u8], user: &str) -> Self {
         let bytes = hash.sign(secret, user);
         Self {
@@ -105,7 +105,7 @@ impl Credential {
         }
     }
 
-    /// Checks a password that was sent as it is.
+    /// Verifies a plaintext password against this credential.
     pub fn has_password(&self, hash: Hash, password: &str) -> bool {
         let salted = hash.salted(password, &self.salt, self.iterations);
         let guessed = Self::new(hash, &self.salt, self.iterations, &salted);
@@ -211,7 +211,7 @@ impl Challenged {
         let proof = BASE64.decode(proof).ok()?;
         let mut attributes = without_proof.split(',');
         let binding = attributes.next()?.strip_prefix("c=")?;
-        // librdkafka before 2.6.1 puts its own nonce in front once more.
+        // librdkafka before 2.6.1 prepends its own nonce a second time, so accept that too.
         let before = attributes
             .next()?
             .strip_prefix("r=")?
@@ -250,13 +250,14 @@ pub fn client_first(user: &str, nonce: &str) -> String {
     )
 }
 
-/// A client's last message, and the answer by which the server proves that it knows the user.
+/// A client's final message, and the response that it expects as proof that the server has the
+/// user's credential.
 pub struct Proof {
     pub message: String,
     pub expected: String,
 }
 
-/// Answers the server's challenge to the client's `first` message.
+/// Computes the client's proof from its `first` message and the server's `challenge`.
 pub fn prove(hash: Hash, password: &str, first: &str, challenge: &str) -> Option<Proof> {
     let first = ClientFirst::parse(first)?;
     let mut attributes = challenge.split(',');

@@ -1,4 +1,4 @@
-//! Texts that must not be shown, and bytes that must not be guessed.
+//! Secret strings, and cryptographically secure random bytes.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ impl Secret {
         &self.0
     }
 
-    /// Compares in a time that does not tell how much of the guess was right.
+    /// Compares the secret with `guess` in constant time.
     pub fn is(&self, guess: &str) -> bool {
         let hash = |text: &str| digest(&SHA256, text.as_bytes());
         hash(&self.0).as_ref().ct_eq(hash(guess).as_ref()).into()
@@ -32,7 +32,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Bytes for a salt or a nonce.
+/// Secure random bytes for a salt or a nonce.
 pub fn random_bytes() -> [u8; 24] {
     let mut bytes = [0; 24];
     let filled = SystemRandom::new().fill(&mut bytes);

@@ -1,4 +1,4 @@
-//! From a client's certificate to its user name: the subject as Java writes it (RFC 2253), changed
+//! Derives a user name from a client certificate: the subject as Java formats it (RFC 2253), mapped
 //! by `ssl.principal.mapping.rules` (KIP-371).
 
 use regex::{Captures, Regex};
@@ -42,7 +42,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     }
 }
 
-/// Keeps a value from passing for several attributes.
+/// Escapes special characters, so that a value cannot be mistaken for several attributes.
 fn escaped(text: &str) -> String {
     let inside = text.len() - text.trim_start_matches(' ').len()..text.trim_end_matches(' ').len();
     let mut escaped = String::new();
@@ -55,7 +55,7 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// Rules such as `RULE:^CN=(.*?),OU=shop$/$1/L,DEFAULT`. The first one that matches counts.
+/// Rules such as `RULE:^CN=(.*?),OU=shop$/$1/L,DEFAULT`. The first matching rule applies.
 #[derive(Debug, Clone, Default)]
 pub struct MappingRules(Vec<Rule>);
 
@@ -97,7 +97,7 @@ impl MappingRules {
         Ok(Self(rules))
     }
 
-    /// Returns `None` if no rule gives the subject a name.
+    /// Maps a subject to a user name. Returns `None` if no rule matches or the name is empty.
     pub fn user_of(&self, subject: &str) -> Option<String> {
         let user = self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(subject.to_owned()),
@@ -135,7 +135,7 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// Fills in `$1` as Java does: letters behind the digit do not belong to it.
+/// Expands references such as `$1` as Java does: letters after the digit are not part of them.
 fn expand(replacement: &str, groups: &Captures<'_>) -> String {
     let mut expanded = String::new();
     let mut letters = replacement.chars().peekable();

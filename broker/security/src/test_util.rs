@@ -1,4 +1,4 @@
-//! Random changes of the policy, for property tests here and in the crates above.
+//! Random policy changes, for property tests in this crate and its dependents.
 
 use proptest::prelude::*;
 use proptest::sample::select;

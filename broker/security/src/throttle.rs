@@ -1,8 +1,8 @@
-//! Counts what clients use, and says for how long those must pause that are over their quota.
+//! Tracks clients' usage, and computes the throttle time of those that exceed their quota.
 //!
-//! Kafka averages over the last `quota.window.num` samples. A bucket that drains at the quota's
-//! rate and holds as much as that window allows the same in the long run and at once, and needs two
-//! numbers for each client.
+//! Kafka averages over the last `quota.window.num` samples. A leaky bucket that drains at the
+//! quota's rate and holds one such window's worth allows the same sustained rate and burst, and
+//! needs only two numbers per client.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use super::quota::Rate;
 
-/// Clients choose their ids, so there could be any number. Those beyond this share one bucket.
+/// The maximum number of buckets, since clients choose their own ids. Further clients with the same
+/// rate share one bucket.
 const BUCKETS_MAX: usize = 100_000;
 const SWEEP_INTERVAL_MS: i64 = 10_000;
-/// The longest pause that the protocol can ask for.
+/// The longest throttle time that the protocol can express.
 const PAUSE_MS_MAX: f64 = i32::MAX as f64;
 
 /// A leaky bucket.
@@ -25,7 +26,7 @@ struct Bucket {
 }
 
 impl Bucket {
-    /// Adds an amount, and returns how much the bucket holds then.
+    /// Drains the bucket for the elapsed time, adds `amount`, and returns the new level.
     fn add(&mut self, amount: f64, per_second: f64, now_ms: i64) -> f64 {
         let drained = (now_ms - self.at_ms).max(0) as f64 / 1000.0 * per_second;
         self.used = (self.used - drained).max(0.0) + amount;
@@ -34,7 +35,7 @@ impl Bucket {
     }
 }
 
-/// A bucket's name, and its rate.
+/// A rate limit: the key of its bucket, and its rate.
 #[derive(Debug, Clone, Copy)]
 pub struct Limit {
     key: u64,
@@ -42,7 +43,7 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// How long a client must pause that has so much left.
+    /// The throttle time for a client with `left` quota remaining; zero unless that is negative.
     pub fn pause(self, left: f64) -> Duration {
         let pause_ms = -left / self.rate.per_second() * 1000.0;
         Duration::from_millis(pause_ms.clamp(0.0, PAUSE_MS_MAX).ceil() as u64)
@@ -63,7 +64,7 @@ struct Buckets {
 }
 
 impl Throttles {
-    /// A client that has been quiet may use the quota of `window_seconds` at once.
+    /// An idle client may use `window_seconds` worth of its quota in one burst.
     pub fn new(window_seconds: f64) -> Self {
         Self {
             window_seconds,
@@ -79,7 +80,8 @@ impl Throttles {
         }
     }
 
-    /// Counts one, and returns for how long it must wait. If that is too long, it does not count.
+    /// Charges one unit, and returns the throttle time. If that exceeds `pause_max`, it undoes the
+    /// charge and returns `None`.
     pub fn admit(&self, limit: Limit, pause_max: Duration, now_ms: i64) -> Option<Duration> {
         let pause = limit.pause(self.charge(limit, 1.0, now_ms));
         if pause > pause_max {
@@ -89,7 +91,7 @@ impl Throttles {
         Some(pause)
     }
 
-    /// Counts an amount. Returns how much is left, which is negative over the quota.
+    /// Charges `amount`. Returns the remaining quota, which is negative if the quota is exceeded.
     pub fn charge(&self, limit: Limit, amount: f64, now_ms: i64) -> f64 {
         let per_second = limit.rate.per_second();
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,7 @@
-//! Checks signed tokens (JWT, RFC 7519) with the public keys of their issuer (JWKS, RFC 7517).
+//! Verifies signed tokens (JWT, RFC 7519) with the public keys of their issuer (JWKS, RFC 7517).
 //!
-//! A token never decides how it is checked: it can only name one of the known keys, and an
-//! algorithm that fits that key. `none` and shared secrets fit no key.
+//! A token cannot choose how it is verified: it can only name a known key, and an algorithm that
+//! matches that key's type. `none` and shared-secret algorithms match no key.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
@@ -12,9 +12,9 @@ use serde_json::Value;
 #[derive(Debug, Clone)]
 pub struct Expected {
     pub issuer: Option<String>,
-    /// The token must name one of these. If there are none, it must name no audience.
+    /// The token's `aud` must include one of these. If this is empty, the token must have no `aud`.
     pub audiences: Vec<String>,
-    /// The claim with the user's name.
+    /// The name of the claim that holds the user name.
     pub subject_claim: String,
     pub clock_skew_ms: i64,
 }
@@ -22,7 +22,7 @@ pub struct Expected {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verified {
     pub user: String,
-    /// From this time on the token is refused.
+    /// The expiry time, plus the allowed clock skew. From then on the token is rejected.
     pub expires_ms: i64,
 }
 
@@ -62,12 +62,13 @@ struct Key {
 #[derive(Debug)]
 enum Public {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    /// A point on a curve, with the only algorithm for that curve and its name.
+    /// An elliptic curve point, with the only signature algorithm for its curve and that
+    /// algorithm's name.
     Point(Vec<u8>, &'static dyn VerificationAlgorithm, &'static str),
 }
 
 impl KeySet {
-    /// Reads a JWKS. Keys for other purposes or of other kinds are left out.
+    /// Parses a JWKS, skipping keys that are not for signatures or have an unsupported type.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         let set: Value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         let keys = set
@@ -92,7 +93,7 @@ impl KeySet {
         let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
         let header = json_of(header)?;
         let signature = BASE64.decode(signature).or(Err(TokenError::Malformed))?;
-        // `crit` names extensions that must be understood, and none is.
+        // Reject a `crit` header: it lists mandatory extensions, and none is supported.
         if header.get("crit").is_some() || signature.is_empty() {
             return Err(TokenError::Malformed);
         }
@@ -148,7 +149,7 @@ impl Key {
             return None;
         }
         let bytes = |name| BASE64.decode(text(key, name)?.trim_end_matches('=')).ok();
-        // Some issuers write a zero in front, as the sign.
+        // Strip leading zeros, which some issuers add as a sign byte.
         let number = |name| {
             Some(
                 bytes(name)?

@@ -1,7 +1,7 @@
-//! A piece of a partition's log that has been read and verified once, and serves many fetches.
+//! A range of a partition's log that is read and verified once, and serves many fetches.
 //!
-//! The broker acts on the headers of batches, and consumers reject a batch with a wrong checksum.
-//! So without the check, one damaged replica could finish records that nobody has seen.
+//! Checksums are verified here because the broker acts on batch headers, while consumers reject a
+//! corrupt batch. Otherwise one corrupt replica could finish records that no consumer has received.
 
 use std::io;
 use std::ops::Range;
@@ -18,22 +18,22 @@ use tokio::sync::Notify;
 
 use crate::partition::{Acquired, Extent};
 
-/// A larger batch is a chunk of its own.
+/// The maximum size of a chunk. A larger batch is a chunk of its own.
 pub const CHUNK_BYTES: usize = 256 << 10;
-/// Smaller batches are cheaper to send whole than to cut.
+/// Batches below this size are sent whole, which is cheaper than extracting the acquired records.
 const CUT_BYTES_MIN: usize = 4 << 10;
 
 pub struct Chunk {
-    /// Every batch with a record to deliver among these offsets is here.
+    /// The offsets covered. The chunk holds every batch with a deliverable record in this range.
     pub offsets: Range<i64>,
     pub reads_committed: bool,
     pub bytes: usize,
     pub extents: Vec<Extent>,
-    /// One for each extent.
+    /// The batch of each entry in `extents`, with a lazily built index of its records.
     batches: Vec<(Bytes, OnceLock<Option<IndexedBatch>>)>,
 }
 
-/// The offset below which a group reads.
+/// The offset below which a group may read, according to its isolation level.
 pub fn offset_limit(view: &PartitionView, reads_committed: bool) -> i64 {
     match reads_committed {
         true => view.last_stable_offset(),
@@ -42,7 +42,8 @@ pub fn offset_limit(view: &PartitionView, reads_committed: bool) -> i64 {
 }
 
 impl Chunk {
-    /// Does not wait for the remote store, but has `waiter` notified when its download ends.
+    /// Reads a chunk from `offset` on. Instead of waiting for the remote store, it fails and has
+    /// `waiter` notified when the download ends.
     pub async fn read(
         partition: &PartitionHandle,
         offset: i64,
@@ -77,8 +78,8 @@ impl Chunk {
         Ok(chunk)
     }
 
-    /// Adds the batches with the acquired records to `records`. A large batch is cut down to them
-    /// if that needs no decompression.
+    /// Adds the batches with the acquired records to `records`. A large batch is trimmed to the
+    /// acquired records if that needs no decompression.
     pub fn copy_to(&self, acquired: &[Acquired], records: &mut Vec<Bytes>) {
         for of_batch in acquired.chunk_by(|one, next| one.batch == next.batch) {
             let (first, last) = (&of_batch[0], &of_batch[of_batch.len() - 1]);

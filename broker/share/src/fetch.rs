@@ -30,7 +30,7 @@ pub struct Limits {
     pub deadline: Instant,
 }
 
-/// What a fetch has from one partition. With an error, it has no records.
+/// The result of a fetch for one partition. If `error` is set, there are no records.
 #[derive(Debug, Default)]
 pub struct Fetched {
     pub records: Vec<Bytes>,
@@ -45,7 +45,7 @@ struct Part<'a> {
     fetched: Fetched,
 }
 
-/// One fetch while it runs.
+/// The state of a running fetch.
 struct Fetch<'a> {
     session: &'a Session,
     waiter: Arc<Notify>,
@@ -53,8 +53,8 @@ struct Fetch<'a> {
 }
 
 impl Session {
-    /// Returns a result for each partition, and for how long the fetch has waited. The caller has
-    /// checked the member's rights.
+    /// Fetches records. Returns a result for each partition, and the time spent waiting. The caller
+    /// must have authorized the member.
     pub async fn fetch(
         &self,
         partitions: &[PartitionHandle],
@@ -100,7 +100,8 @@ impl Session {
 }
 
 impl Fetch<'_> {
-    /// Gives each part its share-partition. Returns whether this broker has lost a partition.
+    /// Finds or loads the share-partition of each part. Returns whether this broker has lost a
+    /// partition.
     fn attach(&self, parts: &mut [Part<'_>]) -> bool {
         let Session { leader, member, .. } = self.session;
         let mut has_lost_one = false;
@@ -108,7 +109,7 @@ impl Fetch<'_> {
             if part.slot.as_ref().is_some_and(|slot| slot.is_current()) {
                 continue;
             }
-            // The next slot takes a moment to fail in the same way.
+            // Keep the old slot's error, since a new slot takes a moment to fail in the same way.
             part.fetched.error = part.slot.take().and_then(|slot| slot.failure());
             part.place = None;
             match leader.find_or_load(&member.group, part.partition) {
@@ -122,8 +123,8 @@ impl Fetch<'_> {
         has_lost_one
     }
 
-    /// Whether the log has `bytes_min` bytes from the next offsets on. It acquires nothing, since
-    /// locks would run out during the wait.
+    /// Whether at least `bytes_min` bytes are available from the partitions' next offsets on.
+    /// Acquires no records, since their locks would expire while the fetch waits.
     async fn has_enough(&self, parts: &[Part<'_>], bytes_min: usize) -> bool {
         if bytes_min <= 1 {
             return true;
@@ -169,7 +170,8 @@ impl Fetch<'_> {
         let (rules, mut from) = (session.rules, 0);
         while let Some(next) = slot.next(&self.waiter, from, rules, clock::steady_ms()) {
             fetched.error = None;
-            // Also past the fetch's own deadline, or rare polls without a wait would get nothing.
+            // An empty fetch waits for the lease even past its own deadline. Otherwise infrequent
+            // polls with no wait time would never get records.
             let deadline = session.arrival + session.leader.store.write_timeout;
             let deadline = self.claim.is_empty().then_some(deadline);
             if !slot.has_lease(session.arrival, deadline).await {
@@ -211,12 +213,12 @@ impl Fetch<'_> {
     }
 }
 
-/// Nothing is finished because of such an error, and the fetch waits as usual: its client would
-/// otherwise ask again at once.
+/// Logs a read error and converts it for the client; `None` for a pending download. The error
+/// finishes no record, and the fetch still waits as usual, or its client would retry at once.
 fn read_error(slot: &Slot, error: &ReadError) -> Option<Refusal> {
     match RemoteError::of(error) {
         Some(RemoteError::Pending) => return None,
-        // The download has logged it.
+        // The download has already logged the failure.
         Some(RemoteError::Failed(_)) => {}
         None => logging::error!(
             topic = &*slot.topic,

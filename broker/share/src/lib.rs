@@ -1,5 +1,5 @@
-//! Share groups (KIP-932): the delivery of records, and its durable state. The members of a group
-//! belong to the group coordinator. docs/internals/share-groups.md describes the mechanism.
+//! Share groups (KIP-932): record delivery and its durable state. The group coordinator manages the
+//! membership. docs/internals/share-groups.md describes the mechanism.
 
 mod service;
 

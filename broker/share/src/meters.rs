@@ -1,4 +1,4 @@
-//! What this broker has done for share groups since it started. Most numbers count offsets.
+//! This broker's share group counters since it started. Most of them count offsets.
 
 use streamgauge_process::meters::Counter;
 
@@ -9,22 +9,22 @@ pub struct Meters {
     pub acquired: Counter,
     acknowledged: [Counter; AckType::ALL.len()],
     pub expired: Counter,
-    /// Released at the delivery limit.
+    /// Offsets that were released after reaching the delivery limit.
     pub exhausted: Counter,
-    /// Deleted from the log before they were finished.
+    /// Offsets that were deleted from the log before they were finished.
     pub deleted: Counter,
     pub dead_letters: Counter,
-    /// Archived without their dead letter, since its topic cannot take it.
+    /// Records archived without a dead letter, because the dead-letter topic cannot accept it.
     pub dead_letters_dropped: Counter,
-    /// Attempts to write dead letters that have failed and are repeated.
+    /// Failed attempts to write dead letters, which are retried.
     pub dead_letter_errors: Counter,
     pub state_writes: Counter,
-    /// Loads and writes of state that were not committed in time and are repeated.
+    /// Loads and writes of state that timed out and were retried.
     pub state_errors: Counter,
 }
 
 impl Meters {
-    /// By the name of the acknowledgement type.
+    /// The number of acknowledged offsets for each acknowledgement type, with the type's name.
     pub fn acknowledged(&self) -> [(&'static str, u64); AckType::ALL.len()] {
         AckType::ALL.map(|kind| (kind.name(), self.acknowledged[kind as usize].get()))
     }

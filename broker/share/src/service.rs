@@ -1,8 +1,8 @@
-//! What the rest of the broker does with share-partitions.
+//! The interface through which the rest of the broker uses share-partitions.
 //!
-//! The operations on their state work on any broker, and may be repeated. Each retries through
-//! changes of the coordinator, and then fails with COORDINATOR_NOT_AVAILABLE; it may still have
-//! taken effect. For many partitions, run them side by side.
+//! The operations on share-partition state work on any broker, and may be repeated. Each retries
+//! across coordinator changes until it times out with COORDINATOR_NOT_AVAILABLE; it may still have
+//! taken effect. For many partitions, run the operations concurrently.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,20 +26,20 @@ use crate::store::messages::{Operation, Reply, Request};
 /// How long a request to a partition's leader may take.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The share-partitions of the cluster, as one broker reaches them.
+/// This broker's handle to all share-partitions of the cluster.
 pub struct SharePartitions {
     leader: Arc<Leader>,
 }
 
-/// How far a group is in a partition.
+/// A share group's progress in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
     /// The first offset that is not finished. `None` before the group's first fetch. It may lie
     /// below the log's start until the next fetch.
     pub start_offset: Option<i64>,
-    /// The finished offsets after the start offset. The lag leaves them out.
+    /// The number of finished offsets after the start offset, which the lag excludes.
     pub finished_count: i64,
-    /// Of the last leader that has loaded the state, or -1.
+    /// The epoch of the last leader that loaded the state, or -1.
     pub leader_epoch: i32,
 }
 
@@ -78,7 +78,7 @@ impl SharePartitions {
         partition: PartitionKey,
         start_offset: i64,
     ) -> Result<(), Refusal> {
-        // No state has this epoch, so none is replaced.
+        // No state has epoch -1, so this cannot replace an existing state.
         let operation = Operation::Reset {
             state_epoch: -1,
             metadata_offset: self.prepare(partition).await?,
@@ -86,14 +86,15 @@ impl SharePartitions {
         };
         let key = ShareKey::new(group, partition);
         match self.ask(&key, operation).await? {
-            // A deposed coordinator may have said so.
+            // The state seems to exist, but the reply may be from a deposed coordinator. Confirm
+            // it.
             Reply::Fenced(_) => self.initialize(group, partition).await,
             _ => Ok(()),
         }
     }
 
-    /// Sets the start offset, and forgets locks and delivery counts. Creates the state if there is
-    /// none. A negative offset leaves the start to `share.auto.offset.reset` again.
+    /// Sets the start offset, and clears locks and delivery counts. Creates the state if there is
+    /// none. After a negative offset, `share.auto.offset.reset` determines the start again.
     pub async fn reset(
         &self,
         group: &str,
@@ -109,15 +110,15 @@ impl SharePartitions {
         self.replace(ShareKey::new(group, partition), reset).await
     }
 
-    /// Succeeds also if there is no state, or no such topic. The state of a deleted topic goes by
-    /// itself.
+    /// Deletes the group's state for a partition. Succeeds even if the state or the topic does not
+    /// exist. The state of a deleted topic is removed automatically.
     pub async fn delete(&self, group: &str, partition: PartitionKey) -> Result<(), Refusal> {
         self.leader.store.create_topic().await?;
         let delete = |state_epoch| Operation::Delete { state_epoch };
         self.replace(ShareKey::new(group, partition), delete).await
     }
 
-    /// `None` if the group has no state for the partition.
+    /// Reads the group's progress in a partition. `None` if the group has no state for it.
     pub async fn summary(
         &self,
         group: &str,
@@ -150,7 +151,8 @@ impl SharePartitions {
         self.leader.slot_count()
     }
 
-    /// Call this at each change of leadership.
+    /// Starts or stops share coordinators to match this broker's leaderships. Call this whenever
+    /// they change.
     pub fn follow_leadership(&self) {
         let leader = Arc::downgrade(&self.leader);
         self.leader.store.follow_leadership(move |key| {
@@ -196,13 +198,15 @@ impl SharePartitions {
             return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         self.leader.store.create_topic().await?;
-        // The image shows a record before the applied offset does.
+        // Use the high watermark too: the image can contain a record before `applied_offset` covers
+        // it.
         let committed = controller.log().view().high_watermark();
         Ok(committed.max(controller.applied_offset()))
     }
 
-    /// The operation names the state epoch that it replaces, so that a late copy of it cannot undo
-    /// the progress since. The first attempt learns that epoch.
+    /// Resets or deletes a state. The operation carries the state epoch that it replaces, so that a
+    /// delayed duplicate cannot undo later progress. The first attempt is fenced, which returns
+    /// that epoch.
     async fn replace(
         &self,
         key: ShareKey,
@@ -213,8 +217,8 @@ impl SharePartitions {
             match self.ask(&key, operation(state_epoch)).await? {
                 Reply::Fenced(current) => state_epoch = current,
                 Reply::Done(new) => {
-                    // A leader that is not reached finds out at its next write or check, and has no
-                    // acknowledgement committed before that.
+                    // Best effort: a leader that is not reached is fenced at its next write or
+                    // periodic check, and commits no acknowledgement before that.
                     self.tell_leader(key, Operation::Invalidate { state_epoch: new })
                         .await;
                     return Ok(());
@@ -227,7 +231,7 @@ impl SharePartitions {
         }
     }
 
-    /// Carries out an operation here, and on the partition's leader if that can be reached.
+    /// Runs an operation on this broker, and on the partition's leader if that can be reached.
     async fn tell_leader(&self, key: ShareKey, operation: Operation) {
         let (node, store) = (&self.leader.node, &self.leader.store);
         let led = node.leadership(key.partition.topic_id, key.partition.index);
@@ -238,7 +242,8 @@ impl SharePartitions {
         }
     }
 
-    /// `None` if the request is for a coordinator.
+    /// Handles an operation meant for the partition's leader. `None` if it is for the share
+    /// coordinator.
     fn serve_as_leader(&self, Request { key, operation }: &Request) -> Option<Reply> {
         match *operation {
             Operation::Invalidate { state_epoch } => {

@@ -1,5 +1,5 @@
-//! One ShareFetch or ShareAcknowledge request in its session: first its acknowledgements, then its
-//! fetch.
+//! Handles one ShareFetch or ShareAcknowledge request within its share session: first the
+//! acknowledgements, then the fetch.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
@@ -19,22 +19,22 @@ use crate::slot::Progress;
 
 /// As in Kafka: the length of a UUID as text.
 const MEMBER_ID_BYTES_MAX: usize = 36;
-/// The most partitions that do not exist, in a request and in a session. Otherwise anybody could
-/// fill the memory with made-up ones.
+/// The most nonexistent partitions in a request or a session. Without a limit, any client could
+/// exhaust the memory with made-up partitions.
 const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
 
 /// A client's connection. Dropping it closes its share sessions, and releases their records.
 #[derive(Default)]
 pub struct Connection(OnceLock<(Weak<Leader>, i64)>);
 
-/// What a request says about its session.
+/// The fields of a request that concern its share session.
 pub struct SessionRequest<'a> {
     pub group: &'a str,
     pub member: &'a str,
     pub epoch: i32,
-    /// All that the request names.
+    /// All partitions listed in the request.
     pub partitions: &'a [PartitionKey],
-    /// `None` for ShareAcknowledge, which leaves the session's partitions as they are.
+    /// The partitions to remove from the session. `None` for ShareAcknowledge, which changes none.
     pub forgotten: Option<&'a [PartitionKey]>,
     pub has_acknowledgements: bool,
 }
@@ -51,7 +51,7 @@ pub struct Session {
     epoch: i32,
 }
 
-/// Acknowledgements that have been applied, and wait for their commit.
+/// Acknowledgements that have been applied, but may not be committed yet.
 pub struct Commit {
     progress: watch::Receiver<Progress>,
     version: i64,
@@ -93,7 +93,8 @@ impl Session {
         drop(sessions);
         if has_grown && let Err(refusal) = check_known(leader, partitions.iter()) {
             let mut sessions = leader.sessions();
-            // Otherwise the session under this id is a later one.
+            // If this session is closed already, the member id may belong to a newer one. Leave
+            // that open.
             if !member.is_closed() {
                 sessions.close(&member.group, &member.id);
             }
@@ -116,7 +117,7 @@ impl Session {
         i32::try_from(self.rules.lock_duration_ms).unwrap_or(i32::MAX)
     }
 
-    /// The partitions to fetch from. Each fetch begins with another, so that none starves.
+    /// The partitions to fetch from. The order rotates with each fetch, so that none starves.
     pub fn partitions(&self) -> Vec<PartitionKey> {
         let mut partitions = Vec::from_iter(self.partitions.iter().copied());
         let first = self.fetches % partitions.len().max(1);
@@ -124,8 +125,9 @@ impl Session {
         partitions
     }
 
-    /// A batch has a first and a last offset, and one type for all offsets or for each. `renews` is
-    /// the request's flag for renewals. The caller has checked that this broker leads.
+    /// Applies acknowledgements to a partition, which the caller has checked that this broker
+    /// leads. A batch has a first and a last offset, and either one type for all offsets or one for
+    /// each. `renews` is the request's `IsRenewAck`.
     pub fn acknowledge<'a>(
         &self,
         partition: PartitionKey,
@@ -161,7 +163,7 @@ impl Drop for Session {
 }
 
 impl Commit {
-    /// After an error, the acknowledgements may have been committed or not.
+    /// Waits until the acknowledgements are committed. After an error, their outcome is unknown.
     pub async fn wait(mut self) -> Result<(), Refusal> {
         let version = self.version;
         let is_decided = |it: &Progress| it.committed_version >= version || it.is_unloaded;

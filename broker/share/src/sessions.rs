@@ -1,7 +1,7 @@
 //! Share sessions: the partitions that a member fetches from this broker, by Kafka's rules.
 //!
-//! Epoch 0 opens a session or replaces it, -1 closes it, and all other requests count up from 1.
-//! A session also ends with the connection that has opened it. None is evicted for another.
+//! Epoch 0 opens a session or replaces it, -1 closes it, and all other requests count up from 1. A
+//! session also ends with the connection that opened it. Sessions are never evicted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,16 +19,16 @@ pub struct Sessions {
     count_max: usize,
     per_group_max: usize,
     opened: i64,
-    /// By group and member.
+    /// The sessions, by group id and member id.
     groups: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Session>>,
 }
 
-/// The owner of a session, which requests keep while they run.
+/// The member that owns a session. Running requests hold a reference to it.
 #[derive(Debug)]
 pub struct Member {
     pub group: Arc<str>,
     pub id: Arc<str>,
-    /// A later session has a greater number.
+    /// The session's number. A later session has a greater one.
     pub session: i64,
     is_closed: AtomicBool,
 }
@@ -43,7 +43,7 @@ pub struct Session {
 }
 
 impl Member {
-    /// A fetch that still waits must acquire nothing after this.
+    /// Whether the session has been closed. A waiting fetch must then acquire no more records.
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
@@ -67,7 +67,8 @@ impl Sessions {
         Self {
             count: 0,
             count_max,
-            // A member that has gone may leave its session until its connection times out.
+            // Twice the group size, as a departed member's session may last until its connection
+            // times out.
             per_group_max: 2 * group_size_max,
             opened: 0,
             groups: BTreeMap::new(),
@@ -78,7 +79,7 @@ impl Sessions {
         self.count
     }
 
-    /// The member keeps the locks of a session that this replaces.
+    /// Opens a session, replacing any that the member has. The member keeps that session's locks.
     pub fn open(
         &mut self,
         group: &str,
@@ -117,7 +118,7 @@ impl Sessions {
         }))
     }
 
-    /// Checks the epoch of a request, and expects the next one from then on.
+    /// Validates a request's session epoch, and increments the expected epoch.
     pub fn advance(
         &mut self,
         group: &str,

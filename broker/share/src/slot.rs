@@ -1,8 +1,8 @@
-//! A share-partition on its partition's leader. Requests work on it directly, under a lock that is
-//! never held across a wait. Its task (`leader::task`) does everything that waits.
+//! A share-partition on its partition's leader. Requests access it directly, under a mutex that is
+//! never held across an `await`. Its task (`leader::task`) does the asynchronous work.
 //!
-//! Fetches that find nothing wait in a queue. Only the first may acquire records, and only it is
-//! woken; when it leaves, the turn passes to the next.
+//! Fetches that find no records wait in a queue. Only the first may acquire records, and only it is
+//! woken. When it leaves the queue, the next one takes over.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -22,8 +22,8 @@ use crate::partition::{Acquired, Claim, Rules, SharePartition};
 use crate::sessions::Member;
 use crate::snapshot::ShareKey;
 
-/// A committed write shows that no other leader had loaded the state when it was sent. Fetches that
-/// arrive within this time from then may acquire records.
+/// The lease duration. A committed write proves that no other leader had loaded the state when the
+/// write was sent. Fetches that arrive within this time after the send may acquire records.
 pub const LEASE: Duration = Duration::from_millis(250);
 
 pub struct Slot {
@@ -31,7 +31,8 @@ pub struct Slot {
     pub topic: Arc<str>,
     pub partition: PartitionHandle,
     pub leader_epoch: i32,
-    /// These wake the task: for a new version, an earlier lock deadline, and dead letters.
+    /// `changed`, `locked` and `archiving` wake the slot's task for a new version, an earlier lock
+    /// deadline and new dead letters, respectively.
     pub changed: Notify,
     pub locked: Notify,
     pub archiving: Notify,
@@ -40,7 +41,7 @@ pub struct Slot {
     inner: Mutex<Inner>,
 }
 
-/// What requests wait for.
+/// The commit progress and the lease of a slot, which requests watch.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Progress {
     pub committed_version: i64,
@@ -50,28 +51,28 @@ pub struct Progress {
 
 #[derive(Default)]
 struct Inner {
-    /// `None` while it loads, and after it is unloaded.
+    /// `None` while the state is loading, and after it is unloaded.
     state: Option<SharePartition>,
     state_epoch: i64,
     is_unloaded: bool,
-    /// Why the state is not loaded or not written.
+    /// The error of a failing load or write of the state.
     failure: Option<Refusal>,
     waiting: VecDeque<Arc<Notify>>,
-    /// The furthest chunk, and an earlier one for records that are delivered again.
+    /// The cached chunks: the one with the highest offsets, and an earlier one for redeliveries.
     chunks: [Option<(Arc<Chunk>, OwnedSemaphorePermit)>; 2],
     used_ms: i64,
-    /// When the task looks at the locks next.
+    /// When the slot's task next checks for expired locks.
     timer_ms: i64,
 }
 
-/// Where a fetch goes on.
+/// The next offset that a fetch can acquire.
 pub struct Next {
     pub offset: i64,
     /// The chunk with that offset, if it is cached.
     pub chunk: Option<Arc<Chunk>>,
 }
 
-/// A place in the queue of a slot, until dropped.
+/// A fetch's entry in the queue of a slot. Dropping it removes the entry.
 pub struct Place {
     slot: Arc<Slot>,
     waiter: Arc<Notify>,
@@ -116,7 +117,7 @@ impl Slot {
         self.lock().failure.clone()
     }
 
-    /// Returns whether the failure is a new one.
+    /// Stores an error for fetches. Returns true if the slot had no error before.
     pub fn fail(&self, code: ErrorCode, message: &str) -> bool {
         let failure = Refusal::new(code, message);
         self.lock().failure.replace(failure).is_none()
@@ -126,7 +127,7 @@ impl Slot {
         self.lock().failure = None;
     }
 
-    /// For how long no fetch has come or waited.
+    /// The time since the last fetch, or 0 while a fetch is waiting.
     pub fn idle_ms(&self, now_ms: i64) -> i64 {
         self.lock().idle_ms(now_ms)
     }
@@ -139,12 +140,13 @@ impl Slot {
         }
     }
 
-    /// `None` unless the state is loaded.
+    /// Calls `look` with the state. `None` if the state is not loaded.
     pub fn read<T>(&self, look: impl FnOnce(&SharePartition) -> T) -> Option<T> {
         self.lock().state.as_ref().map(look)
     }
 
-    /// `None` unless the state is loaded.
+    /// Applies `change` to the state, and wakes a fetch that can proceed. `None` if the state is
+    /// not loaded.
     pub fn update<T>(&self, change: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
         let mut inner = self.lock();
         let result = self.change(&mut inner, change);
@@ -152,7 +154,8 @@ impl Slot {
         result
     }
 
-    /// The write was first sent at `sent`, or later.
+    /// Records the commit of `version` and renews the lease from `sent`, which must not be later
+    /// than the write's first attempt.
     pub fn committed(&self, version: i64, start_offset: i64, sent: Instant) {
         let mut inner = self.lock();
         let Some(state) = &mut inner.state else {
@@ -172,9 +175,9 @@ impl Slot {
         self.pass_turn(&inner);
     }
 
-    /// Whether the lease covers a fetch that came at `arrival`. If not, has it renewed, and waits
-    /// for that until `deadline`, unless writes are failing. The arrival counts and not the present
-    /// time, so that commits slower than the lease do not stop the delivery.
+    /// Whether the lease covers a fetch that arrived at `arrival`. If not, requests a renewal and
+    /// waits for it until `deadline`, unless writes are failing. The check uses the arrival time
+    /// rather than the current time, so that commits slower than the lease do not stop delivery.
     pub async fn has_lease(&self, arrival: Instant, deadline: Option<Instant>) -> bool {
         let mut progress = self.progress.subscribe();
         loop {
@@ -192,7 +195,8 @@ impl Slot {
         }
     }
 
-    /// Returns when the task is to look at the locks next: at `latest_ms`, or at a deadline before.
+    /// Sets and returns the time of the next lock check: the earliest lock deadline, at most
+    /// `latest_ms`.
     pub fn set_timer(&self, latest_ms: i64) -> i64 {
         let mut inner = self.lock();
         let deadline_ms = inner.state.as_ref().and_then(|it| it.next_deadline_ms());
@@ -206,7 +210,7 @@ impl Slot {
     }
 
     pub fn unload_if_older_than(&self, state_epoch: i64) {
-        // A load that is under way may have read an older state.
+        // Also cancel a load in progress, which may have read an older state.
         self.unload_if(|inner| inner.state.is_none() || inner.state_epoch < state_epoch);
     }
 
@@ -217,8 +221,8 @@ impl Slot {
         });
     }
 
-    /// The first offset from `from` on that this fetch could acquire. `None` if there is none, or
-    /// if it is not its turn.
+    /// The first offset at or after `from` that this fetch could acquire. `None` if there is none,
+    /// or if another fetch is first in the queue.
     pub fn next(&self, waiter: &Arc<Notify>, from: i64, rules: Rules, now_ms: i64) -> Option<Next> {
         let (mut inner, view) = (self.lock(), self.partition.view());
         inner.used_ms = now_ms;
@@ -242,7 +246,8 @@ impl Slot {
         })
     }
 
-    /// Acquires from `offsets` of the chunk. Also returns whether nothing available is left there.
+    /// Acquires records among `offsets` of the chunk. Also returns whether the next available
+    /// offset lies beyond them.
     pub fn acquire(
         &self,
         member: &Member,
@@ -251,7 +256,7 @@ impl Slot {
         offsets: Range<i64>,
     ) -> (Vec<Acquired>, bool) {
         let mut inner = self.lock();
-        // Under the lock, so that the release at the session's end misses nothing.
+        // Check this under the lock, so that the release at the session's end misses no records.
         if member.is_closed() {
             return Default::default();
         }
@@ -270,7 +275,7 @@ impl Slot {
         (acquired, next.is_some_and(|next| next >= offsets.end))
     }
 
-    /// `memory` stands for the chunk's size in the cache.
+    /// Caches the chunk. `memory` is the permit for its size in the broker's cache.
     pub fn cache(&self, chunk: &Arc<Chunk>, memory: OwnedSemaphorePermit) {
         let mut inner = self.lock();
         let [furthest, earlier] = &mut inner.chunks;
@@ -282,7 +287,8 @@ impl Slot {
         };
     }
 
-    /// A chunk keeps its segment's file, also after retention has removed that.
+    /// Drops the cached chunks, which keep their segment files alive even after retention deletes
+    /// them.
     pub fn clear_cache(&self) {
         self.lock().chunks = Default::default();
     }
@@ -293,7 +299,7 @@ impl Slot {
         if inner.is_unloaded {
             waiter.notify_one();
         } else if inner.waiting.len() == 1 {
-            // Something may have changed since the fetch has looked.
+            // Check again, since records may have become available after the fetch last checked.
             self.pass_turn(&inner);
         }
         Place {
@@ -327,7 +333,8 @@ impl Slot {
         Some(result)
     }
 
-    /// Wakes the first fetch if there is something for it, and has appends wake it otherwise.
+    /// Wakes the first queued fetch if records are available or leadership is lost, and registers
+    /// it to be woken by appends.
     fn pass_turn(&self, inner: &Inner) {
         let Some(first) = inner.waiting.front() else {
             return;

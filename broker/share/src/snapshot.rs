@@ -1,4 +1,4 @@
-//! The part of a share-partition's state that survives its leader.
+//! The durable part of a share-partition's state, which survives a change of leader.
 //!
 //! ```text
 //! key        group, compact string │ topic id, 16 bytes │ partition i32
@@ -15,19 +15,20 @@ use uuid::Uuid;
 /// The start offset of a group that has not fetched from the partition yet.
 pub const NO_START_OFFSET: i64 = -1;
 
-/// Names a share-partition: a partition as one group sees it.
+/// Identifies a share-partition by its group and its topic partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShareKey {
     pub group: Arc<str>,
     pub partition: PartitionKey,
 }
 
-/// Locks are not in it. Offsets after the last run have not been delivered.
+/// The durable state of a share-partition, without locks. Offsets after the last run are
+/// undelivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
     /// The first offset that is not finished.
     pub start_offset: i64,
-    /// They follow each other from the start offset.
+    /// Contiguous offset ranges from the start offset on.
     pub runs: Vec<Run>,
 }
 
@@ -44,7 +45,7 @@ pub enum RunState {
     Available,
     /// Accepted or archived.
     Finished,
-    /// Waits for its dead letter.
+    /// The record's dead letter has yet to be written.
     Archiving(Cause),
 }
 
@@ -76,7 +77,7 @@ impl ShareKey {
 }
 
 impl Snapshot {
-    /// Nothing from `start_offset` on has been delivered.
+    /// A snapshot in which nothing from `start_offset` on has been delivered.
     pub fn at(start_offset: i64) -> Self {
         let runs = Vec::new();
         Self { start_offset, runs }

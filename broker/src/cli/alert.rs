@@ -1,4 +1,4 @@
-//! The commands of `alert`: what fires, what fired, and who is told.
+//! The `alert` commands: current alerts, their history, and their receivers.
 
 use std::collections::BTreeMap;
 
@@ -183,7 +183,7 @@ fn alert_rows(alerts: &[Alert], now_ms: i64) -> Vec<Vec<String>> {
     rows
 }
 
-/// What keeps people from being told.
+/// Notes on the problems that prevent notifications, and on alerts omitted from the list.
 fn notes(alerts: &Alerts, now_ms: i64) -> Vec<String> {
     let mut notes = Vec::new();
     let shown = alerts.now.len();

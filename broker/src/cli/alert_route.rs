@@ -40,7 +40,7 @@ pub(super) struct CheckArgs {
     file: PathBuf,
 }
 
-/// The answer to `GET /api/alerts/route`. Listed alerts have it too.
+/// The response to `GET /api/alerts/route`. Each listed alert has these fields too.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Recipients {
@@ -62,8 +62,8 @@ struct Recipient {
 }
 
 impl Recipients {
-    /// Why the alert reaches nobody at any time, if that is so.
-    /// Why the routing keeps the alert from all its receivers, if it does.
+    /// Why no receiver is notified of the alert: it has none, or it is inhibited, muted or
+    /// discarded for all of them. Otherwise `None`.
     pub(super) fn hold(&self) -> Option<String> {
         if self.no_receiver.is_some() {
             return Some("no receiver".to_owned());

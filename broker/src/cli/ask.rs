@@ -1,4 +1,4 @@
-//! Asks the broker's HTTP API, over the Kafka connection that commands have anyway.
+//! Calls the broker's HTTP API, tunnelled through the command's Kafka connection.
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
@@ -29,12 +29,12 @@ pub(super) struct AnswerArgs {
     pub connect: ConnectArgs,
 }
 
-/// Returns the JSON that the broker answers to `GET target`.
+/// Sends `GET target` and returns the JSON response.
 pub(super) async fn get(connect: &ConnectArgs, target: &str) -> Result<Bytes, CommandError> {
     call(connect, "GET", target, None).await
 }
 
-/// Fails with the broker's own reason if it refuses.
+/// Connects, sends one API request and returns the body. Fails with the broker's error message.
 pub(super) async fn call(
     connect: &ConnectArgs,
     method: &str,

@@ -1,5 +1,5 @@
-//! `alert test -f`: evaluates the rules in a file on results of the past, whether they are applied
-//! or not. It reads the topic with the results and changes nothing.
+//! `alert test -f`: evaluates the rules in a file on past results, whether or not the rules are
+//! applied. It reads the results topic and changes nothing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,9 +26,9 @@ use super::terminal::{duration_text, print, printable, table, time_text};
 use super::topic::row;
 use super::{ConnectArgs, report};
 
-/// How long to keep trying if brokers do not answer.
+/// How long to keep retrying if brokers do not respond.
 const OPERATION_TIME_MAX: Duration = Duration::from_secs(60);
-/// The results are held in memory until all are read.
+/// The size limit for the results, which are held in memory until all are read.
 const RESULT_BYTES_MAX: usize = 2 << 30;
 const WHOLE_TOPIC: Bounds = Bounds {
     records: u32::MAX,
@@ -156,7 +156,7 @@ async fn simulate(
     simulation.alerts(rules, period.start)
 }
 
-/// A line for each alert, and one for each rule.
+/// Formats the report: a table row for each alert, then a summary line for each rule.
 fn report_text(report: &Report, declaration: &Declaration) -> String {
     let mut rows = vec![row([
         "ALERT",
@@ -170,7 +170,7 @@ fn report_text(report: &Report, declaration: &Declaration) -> String {
     ])];
     let alerts = report.rules.iter().flat_map(|rule| &rule.alerts);
     rows.extend(alerts.map(|alert| {
-        // Several rules may have this name.
+        // Collect the conditions of all rules with this alert's name, since several may share it.
         let rules = declaration
             .rules
             .iter()

@@ -1,4 +1,4 @@
-//! The `broker` commands. `broker list` shows the machines of the cluster side by side.
+//! The `broker` commands. `broker list` prints a table of the cluster's brokers.
 
 use clap::Subcommand;
 use serde::de::IgnoredAny;

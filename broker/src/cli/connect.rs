@@ -18,7 +18,8 @@ use super::terminal;
 
 const DEFAULT_SERVER: &str = "127.0.0.1:9092";
 pub(super) const BRIEF_OPERATION_TIME_MAX: Duration = Duration::from_secs(10);
-/// A broker that was started along with the command listens by then.
+/// How long to wait before warning that no broker is reachable. A broker that was started together
+/// with the command is listening by then.
 const SILENT_WAIT: Duration = Duration::from_millis(300);
 
 /// The arguments of the command's first connection.
@@ -60,7 +61,8 @@ impl ConnectArgs {
         self.await_connection(Client::connect(options)).await
     }
 
-    /// Like [`ConnectArgs::connect_briefly`], by [`Client::open`].
+    /// Like [`ConnectArgs::connect_briefly`], but uses [`Client::open`], which fetches metadata
+    /// lazily.
     pub async fn open_briefly(&self) -> Result<Client, ClientError> {
         let mut options = self.options()?;
         options.operation_timeout = BRIEF_OPERATION_TIME_MAX;
@@ -85,7 +87,7 @@ impl ConnectArgs {
         Ok(Client::unconnected(options))
     }
 
-    /// Also starts the log.
+    /// Builds the client options from the arguments, and initialises logging.
     pub fn options(&self) -> Result<ClientOptions, ClientError> {
         let level = match self.verbose {
             0 => "warn",
@@ -115,7 +117,7 @@ impl ConnectArgs {
         Ok(options)
     }
 
-    /// The options that differ from the defaults and from the environment, as a shell takes them.
+    /// The connection flags that differ from the defaults and the environment, quoted for a shell.
     fn flags(&self) -> String {
         let mut flags = String::new();
         let default = std::env::var("STREAMGAUGE_BOOTSTRAP_SERVER");
@@ -133,13 +135,14 @@ impl ConnectArgs {
         flags
     }
 
-    /// Connects for a command that asks once, and so reports soon if no broker answers.
+    /// Connects with a short timeout, for one-off commands that should fail fast without a broker.
     pub async fn connect_briefly(&self) -> Result<Client, ClientError> {
         self.connect(BRIEF_OPERATION_TIME_MAX).await
     }
 }
 
-/// Warns if no server takes a connection, while the command still waits for one that is starting.
+/// Warns if no bootstrap server accepts a connection. The command keeps waiting, as one may be
+/// starting.
 async fn warn_if_down(servers: &str) {
     tokio::time::sleep(SILENT_WAIT).await;
     let mut cause = String::new();
@@ -173,7 +176,7 @@ pub(super) enum Named {
     Job,
 }
 
-/// Rewords Kafka's error for an unknown topic, with the name that was probably meant.
+/// Rewords Kafka's unknown-topic error, and suggests a similar existing name.
 pub(super) async fn with_similar_name(error: CommandError, named: Named) -> CommandError {
     let CommandError::Client(ClientError::Refused {
         what,

@@ -1,4 +1,4 @@
-//! `consume TOPIC`: prints a line for each record. It reads alone or as a member of a group.
+//! `consume TOPIC`: prints a line for each record, as a standalone consumer or a group member.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -21,9 +21,9 @@ use super::terminal::stop_signal;
 use super::{ConnectArgs, report};
 
 const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
-/// How long a consumer keeps trying if brokers do not answer.
+/// How long a consumer keeps retrying if brokers do not respond.
 const OPERATION_TIME_MAX: Duration = Duration::from_secs(60);
-/// A failure that is over sooner is not reported.
+/// How long a read failure must last before a warning is printed.
 const WARNING_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
@@ -174,7 +174,7 @@ async fn print_records(args: &ConsumeArgs, source: &mut Source) -> Result<(), Co
     Ok(())
 }
 
-/// Reports each failure once.
+/// Warns once about each partition whose reads have been failing for `WARNING_DELAY`.
 fn warn_of(mut failures: Vec<ReadFailure>, reported: &mut BTreeSet<TopicPartition>) {
     failures.retain(|it| it.since.elapsed() >= WARNING_DELAY);
     for failure in (failures.iter()).filter(|it| !reported.contains(&it.partition)) {
@@ -225,7 +225,7 @@ impl Source {
         }
     }
 
-    /// Commits the group's offsets, up to the records that were really written out.
+    /// Commits the group's offsets up to `records`, which have been written to stdout.
     async fn written(&mut self, records: &[ConsumedRecord]) -> Result<(), ClientError> {
         let Source::Member(member) = self else {
             return Ok(());

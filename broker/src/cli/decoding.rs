@@ -1,4 +1,4 @@
-//! `consume --decode`: turns values with a schema id into JSON. The broker supplies the schemas.
+//! `consume --decode`: converts values with a schema id to JSON, using schemas from the broker.
 
 use streamgauge_client::ConsumedRecord;
 use streamgauge_formats::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
@@ -9,7 +9,7 @@ use super::{ConnectArgs, ask, report};
 
 const JSON_BYTES_MAX: usize = 64 << 20;
 
-/// A value that cannot be decoded stays as it is, and stderr says why.
+/// Replaces each value with its JSON. One that cannot be decoded is left unchanged, with a warning.
 pub(super) async fn decode(
     records: &mut [ConsumedRecord],
     schemas: &Schemas,
@@ -37,7 +37,7 @@ pub(super) async fn decode(
     Ok(())
 }
 
-/// Adds the schema of a record to `schemas`, if it names one that they lack.
+/// Fetches the schema that a record's value refers to, unless `schemas` already has it.
 pub(super) async fn fetch_schema(
     record: &ConsumedRecord,
     schemas: &Schemas,

@@ -1,5 +1,5 @@
-//! The warnings of `apply` and `job test` about declarations that are valid, and probably wrong for
-//! their records. They go to stderr. Only a misused window bound makes a command fail.
+//! The warnings of `apply` and `job test` about declarations that are valid, but probably do not
+//! fit their source records. They go to stderr. Only a misused window bound makes a command fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,18 +23,17 @@ use super::recompute::Advice;
 use super::report::report;
 use super::sample::{self, Bounds, Sampler};
 
-/// What `apply` reads of each source.
+/// How much of each source `apply` samples for its dry runs.
 const QUICK: Bounds = Bounds {
     records: 200,
     table_records_max: 5_000,
     bytes_max: 32 << 20,
 };
-/// `apply` gives up the dry run of one declaration after this time, and all dry runs after the
-/// second.
+/// The time limits of `apply` for the dry run of one declaration, and for all dry runs together.
 const DRY_RUN_TIME_MAX: Duration = Duration::from_secs(3);
 const DRY_RUNS_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The values that the dry runs so far have given, by topic.
+/// The result values of the dry runs so far, by topic.
 #[derive(Debug, Default)]
 pub(super) struct DryRuns {
     results: BTreeMap<String, Vec<Vec<u8>>>,
@@ -77,7 +76,8 @@ impl DryRuns {
         Ok(streamgauge_diagnostics::of_results(&plan, results))
     }
 
-    /// The warnings of a dry run on the few newest records, and what it tells of late ones.
+    /// Dry-runs the job on a few of the newest records. Returns the warnings and the findings on
+    /// late records.
     async fn try_quickly(
         &mut self,
         connect: &ConnectArgs,
@@ -98,7 +98,8 @@ impl DryRuns {
         if !warnings.is_empty() && super::formats::warn(connect, job, &plan).await {
             warnings.clear();
         }
-        // A few records cannot be expected to have partners, or to fill a window.
+        // Drop the warnings that a small sample causes: it may lack join partners or not fill a
+        // window.
         let is_cut = outcome.counters.records_in >= u64::from(QUICK.records);
         warnings.retain(|warning| match warning.kind {
             WarningKind::AllLookupsMissed | WarningKind::LookupsMissed => !sample.has_partial_table,
@@ -120,7 +121,8 @@ impl DryRuns {
 /// The warnings of a dry run, the most serious first.
 pub(super) fn of_dry_run(plan: &Plan, outcome: &Outcome) -> Vec<Warning> {
     let (warnings, reasons) = (outcome.warnings(plan), outcome.unreadable());
-    // A misspelled time field makes all records unreadable, and its own warning has the remedy.
+    // A misspelled time field makes all records unreadable. Report only the missing-field warning,
+    // which has the fix.
     let lacks_field = warnings
         .iter()
         .any(|it| it.kind == WarningKind::MissingField);
@@ -134,7 +136,8 @@ pub(super) fn of_dry_run(plan: &Plan, outcome: &Outcome) -> Vec<Warning> {
         .collect()
 }
 
-/// Fails if an aggregate takes a field for a bound of its window. Results do have such fields.
+/// Fails if an aggregate reads a source field where a window bound is meant. Jobs that read a
+/// derived topic are exempt, because results do have such fields.
 pub(super) fn check_window_bounds(
     sources: &Sources,
     plan: &Plan,
@@ -149,7 +152,8 @@ pub(super) fn check_window_bounds(
         .map_err(CommandError::Refused)
 }
 
-/// [`check_window_bounds`] on the newest records, unless the job has such an aggregate already.
+/// Runs [`check_window_bounds`] on the newest records, unless the stored job already has an
+/// aggregate over a window bound.
 pub(super) async fn before_apply(
     connect: &ConnectArgs,
     client: &mut Client,
@@ -174,7 +178,8 @@ pub(super) async fn before_apply(
         true => sample::read(connect, &plan, QUICK).await.ok(),
         false => Some(sample::Sample::default()),
     };
-    // The user may not be allowed to read the source. The job itself warns in any case.
+    // Ignore a failed sample: the user may not be allowed to read the source, and the job warns
+    // anyway.
     match sample.and_then(|sample| sample::run(&plan, sample.records).ok()) {
         Some(outcome) => check_window_bounds(&sources, &plan, &outcome),
         None => Ok(()),
@@ -187,7 +192,8 @@ pub(super) fn warn(topic: &str, warnings: &[Warning]) {
     }
 }
 
-/// The declarations with rules last, so that the results that they evaluate have been tried.
+/// Orders the declarations with rules last, so that their sources' dry runs provide the results to
+/// evaluate.
 pub(super) fn in_dry_run_order<'d>(
     declarations: impl IntoIterator<Item = &'d Declaration>,
 ) -> Vec<&'d Declaration> {
@@ -197,7 +203,7 @@ pub(super) fn in_dry_run_order<'d>(
 }
 
 /// Prints the warnings about the declarations of an `apply`. The stored results of the `changed`
-/// jobs do not show what their readers will get.
+/// jobs are outdated, so they are not sampled for the jobs that read them.
 pub(super) async fn after_apply(
     connect: &ConnectArgs,
     client: &mut Client,
@@ -218,7 +224,8 @@ pub(super) async fn after_apply(
             continue;
         }
         let dry_run = dry_runs.try_quickly(connect, &sources, job);
-        // The user may not be allowed to read the source. The job itself warns in any case.
+        // Ignore a failed dry run: the user may not be allowed to read the source, and the job
+        // warns anyway.
         let tried = timeout_at(end.min(now + DRY_RUN_TIME_MAX), dry_run).await;
         let (mut warnings, tried) = tried.ok().and_then(Result::ok).unwrap_or_default();
         warnings.retain(|it| {

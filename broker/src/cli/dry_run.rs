@@ -87,7 +87,7 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
     let mut dry_runs = DryRuns::default();
     let sources = match args.connect.connect_briefly().await {
         Ok(mut client) => Sources::look_up(&mut client, &declarations).await,
-        // Alert rules alone can be explained without a broker.
+        // No broker is needed if the files have only alert rules.
         Err(_) if declarations.iter().all(|job| !job.rules.is_empty()) => Sources::default(),
         Err(error) => return Err(error.into()),
     };

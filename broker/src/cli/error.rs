@@ -22,7 +22,7 @@ pub(super) enum CommandError {
     /// An error of `diff`, whose exit code 1 means that there are differences.
     #[error(transparent)]
     Diff(Box<CommandError>),
-    /// The reader of our output has gone, which is no failure.
+    /// The reader of stdout has closed the pipe, which does not count as a failure.
     #[error("the output is closed")]
     OutputClosed,
 }

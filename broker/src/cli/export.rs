@@ -84,14 +84,15 @@ pub(super) fn flink(args: FlinkArgs) -> Result<(), CommandError> {
     let mut scripts = Vec::new();
     let sources = Sources::declared_in(&declarations);
     for declaration in &declarations {
-        // Flink reports each window once, so only the rows of tables replace each other there.
+        // Use the bound sources only if the job reads a table. Flink emits each window once, so
+        // only table rows are upserts there.
         let bound = Some(sources.bound(declaration)?).filter(|job| has_tables(&job.stored()));
         match to_flink(bound.as_ref().unwrap_or(declaration), &options) {
             Ok(export) => scripts.push(export.to_string()),
             Err(reason) => report::error(format!("{}: {reason}", declaration.topic)),
         }
     }
-    // A part of a script would look like the whole.
+    // Print nothing if any job failed, since a partial script would look complete.
     if scripts.len() < declarations.len() {
         return Err(CommandError::Reported);
     }

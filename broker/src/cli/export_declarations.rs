@@ -13,7 +13,8 @@ use super::error::CommandError;
 use super::terminal::print;
 use super::{ConnectArgs, report};
 
-/// A file's name has at most 255 bytes, and a topic's 249.
+/// Limits the name within a file name, which has at most 255 bytes. A topic name alone may
+/// have 249.
 const NAME_CHARS_MAX: usize = 200;
 
 #[derive(Debug, Args)]
@@ -54,14 +55,15 @@ pub(super) async fn run(
             "export as a user with Describe and DescribeConfigs on all topics",
         ));
     }
-    // For example, a stored rule may name a column that its job has lost.
+    // Warn if the export is invalid. For example, a stored rule may use a column that its job has
+    // dropped.
     for error in Declared::read(std::slice::from_ref(directory)).validation_errors {
         report::warn(format!("apply would refuse this: {error}"));
     }
     print(&written)
 }
 
-/// The names also differ on a file system that ignores case.
+/// Chooses a file name that is not in `taken`, even on a case-insensitive file system.
 fn file_name(Exported { kind, name, .. }: &Exported, taken: &mut BTreeSet<String>) -> String {
     let is_safe = |it: &char| it.is_ascii_alphanumeric() || "._-".contains(*it);
     let name = String::from_iter(name.chars().filter(is_safe).take(NAME_CHARS_MAX));

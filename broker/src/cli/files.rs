@@ -1,4 +1,5 @@
-//! Opens files for `import` and `sql`, with a progress line, and prints the decisions on them.
+//! Opens files for `import` and `sql` with a progress bar, and prints their detected format and
+//! schema.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use super::report::{warn, warn_about};
 use super::terminal::{printable, table};
 use super::topic::row;
 
-/// A file that has been validated. Its methods block.
+/// A validated input file. Its methods do blocking I/O.
 pub(super) struct OpenFile {
     pub name: String,
     pub reader: Reader,
@@ -18,7 +19,7 @@ pub(super) struct OpenFile {
 }
 
 impl OpenFile {
-    /// Scans all files before it decides on the first. `decided` is called for each.
+    /// Scans all files first, then infers each one's schema and calls `decided` with the open file.
     pub fn open_all(
         paths: &[impl AsRef<Path>],
         options: &Options,

@@ -1,4 +1,4 @@
-//! Names the format that a job lacks, in `apply` and `job test`.
+//! Warns in `apply` and `job test` if a job does not declare the format of a non-JSON source.
 
 use streamgauge_common::message::with_help;
 use streamgauge_logical_plan::declaration::Declaration;
@@ -8,8 +8,8 @@ use streamgauge_physical_plan::plan::Plan;
 use super::ConnectArgs;
 use super::report::warn_about;
 
-/// Warns of each topic that a job reads as JSON, although it has another format. Returns true if it
-/// has warned, since the warnings of a dry run then only name the consequences.
+/// Warns about each topic that a job reads as JSON, although it has another format. Returns true if
+/// it warned, in which case a dry run's warnings would only be symptoms of this.
 pub(super) async fn warn(connect: &ConnectArgs, job: &Declaration, plan: &Plan) -> bool {
     let Ok(client) = connect.connect_briefly().await else {
         return false;

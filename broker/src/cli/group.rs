@@ -141,7 +141,7 @@ async fn describe(args: &GroupArgs) -> Result<(), CommandError> {
     print(&text)
 }
 
-/// A partition can have many members, so these get a table of their own.
+/// Prints a share group. The members get their own table, since a partition can have many.
 async fn describe_share_group(
     mut client: Client,
     group: &DescribedGroup,

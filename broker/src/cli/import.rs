@@ -1,6 +1,6 @@
 //! `import TOPIC FILE…`: writes the rows of files as JSON records, with their event times as
-//! timestamps. All files are validated before the first record is sent, and rows that the topic
-//! has imported before are left out.
+//! timestamps. All files are validated before the first record is sent, and rows that were already
+//! imported into the topic are skipped.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! `job list|describe`: what the aggregations are doing, why one waits, and which records are in no
-//! result.
+//! `job list|describe`: the state of jobs, what they wait for, and the records they could not
+//! process.
 
 use std::cmp::Reverse;
 use std::fmt::Write;
@@ -97,7 +97,7 @@ async fn list(args: &AnswerArgs) -> Result<(), CommandError> {
         if let Some(help) = verdict.help {
             eprintln!("help: {}: {}", job.topic, runnable(&help));
         }
-        // A verdict has only the first line of a reason.
+        // Print a multi-line reason in full, since the table's verdict has only its first line.
         if let Some(reason) = job.reason.filter(|it| it.contains('\n')) {
             eprintln!("{}: {}", job.topic, indented(&reason));
         }
@@ -105,13 +105,13 @@ async fn list(args: &AnswerArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The field that the HTTP API adds to a job.
+/// The health verdict that the HTTP API adds to a job's status.
 #[derive(Deserialize)]
 struct Assessed {
     verdict: Verdict,
 }
 
-/// The unreadable and the late records of a job's current version.
+/// The numbers of unreadable and of late records in a job's current version.
 fn lost_records(job: &JobSummary) -> (u64, u64) {
     account_of(job).map_or((job.unreadable, job.late), |it| (it.unreadable, it.late))
 }
@@ -166,7 +166,8 @@ fn lag_text(job: &JobSummary) -> String {
     }
 }
 
-/// The verdict and the problems, then the details. Scripts read the `name: value` lines of both.
+/// The text of `job describe`: the verdict and the problems, then the details. Scripts parse the
+/// `name: value` lines in both parts.
 fn description(job: &JobStatus, verdict: &Verdict) -> String {
     let mut text = printable(&verdict.to_string()) + "\n";
     text.extend(
@@ -289,7 +290,7 @@ fn details(job: &JobStatus) -> String {
                 limit,
             } = usage;
             let text = match name {
-                // This is a share of the setting, not its value.
+                // Here `limit` is this partition's share of the setting, not the setting's value.
                 AGGREGATION_DISK_BYTES_MAX => format!(
                     "leaves {limit} for the state of partition {partition}, which takes {used}"
                 ),
@@ -332,7 +333,8 @@ fn details(job: &JobStatus) -> String {
     text
 }
 
-/// The lines that add up to the ends of the source partitions.
+/// Breaks the source offsets down by outcome. The counts add up to the sum of the source end
+/// offsets.
 fn account_text(account: &Account) -> String {
     let mut text = format!("source offsets: {}\n", account.end_offset);
     for (name, count) in account.lines().into_iter().filter(|(_, count)| *count > 0) {
@@ -353,7 +355,7 @@ fn tasks_text(job: &JobStatus) -> Option<String> {
     }
 }
 
-/// The work that other brokers do for a job.
+/// Describes the work that other brokers do for a job, if any.
 fn shares_text(job: &JobStatus) -> Option<String> {
     let folds = job
         .combine
@@ -371,7 +373,7 @@ fn shares_text(job: &JobStatus) -> Option<String> {
     (!shares.is_empty()).then(|| shares.join(", "))
 }
 
-/// How many records there are, and the topic that has them.
+/// Formats a record count, with the topic that keeps those records, if any.
 fn kept(count: u64, topic: &Option<String>) -> String {
     match topic {
         Some(topic) => format!("{count}, kept in topic {topic}"),
@@ -379,7 +381,8 @@ fn kept(count: u64, topic: &Option<String>) -> String {
     }
 }
 
-/// The latest example of each reason. Earlier releases have stored no reasons.
+/// Formats the unreadable records by reason, with the latest example of each. Records counted by
+/// earlier releases have no stored reason.
 fn unreadable_text(job: &JobStatus, total: u64) -> String {
     let mut text = format!(
         "unreadable records: {}\n",
@@ -390,7 +393,7 @@ fn unreadable_text(job: &JobStatus, total: u64) -> String {
     for (reason, records) in reasons {
         let latest = &records.latest;
         let place = match latest.offset {
-            // The result of a window has no source record.
+            // A negative offset marks a window's result, which has no source record.
             ..0 => "a result".to_owned(),
             offset => {
                 let partition = job.partition_text(latest.partition);
@@ -477,7 +480,7 @@ fn watermark_text(job: &JobStatus, watermark_ms: i64) -> String {
     }
 }
 
-/// A watermark in the future has a negative delay.
+/// Formats a watermark delay. A negative one, from a watermark in the future, is shown as "ahead".
 fn delay_text(delay_ms: i64, behind: &str) -> String {
     match delay_ms <= -1_000 {
         true => format!("{} ahead", duration_text(delay_ms.saturating_neg())),
@@ -485,7 +488,7 @@ fn delay_text(delay_ms: i64, behind: &str) -> String {
     }
 }
 
-/// Several lines as one value.
+/// Indents all lines but the first, so that a multi-line text reads as one value.
 fn indented(text: &str) -> String {
     let lines: Vec<String> = text.lines().map(printable).collect();
     lines.join("\n  ")

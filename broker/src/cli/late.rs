@@ -1,5 +1,5 @@
-//! The notes of `apply` about late records. It asks the job for those that it has lost, since a
-//! dry run has few records.
+//! The warnings of `apply` about late records. They prefer the running job's count of dropped
+//! records, since a dry run samples only a few.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(super) struct Tried {
 }
 
 impl Tried {
-    /// `is_cut` says that the sources have more records.
+    /// Extracts the findings from a dry run. `is_cut` is true if it read only part of the sources.
     pub fn new(plan: Plan, outcome: &Outcome, is_cut: bool) -> Tried {
         let count = outcome.counters.records_in;
         let advice = outcome.on_late_records(&plan);
@@ -44,7 +44,7 @@ impl Tried {
 /// The jobs as they were before `apply` changed them.
 pub(super) struct Jobs {
     is_dry_run: bool,
-    /// By topic. Each says whether it is recomputed.
+    /// Each job's earlier status and whether `apply` recomputes it, by topic.
     before: BTreeMap<String, (JobStatus, bool)>,
 }
 
@@ -63,7 +63,8 @@ impl Jobs {
         }
     }
 
-    /// The advice on the records that a job has lost, or is about to. It waits until `end` at most.
+    /// Advice on the late records that a job has dropped or will drop. Waits for the job until
+    /// `end` at most.
     pub async fn advice(&self, client: &mut Client, tried: Tried, end: Instant) -> Option<String> {
         let plan = &tried.plan;
         let version = match self.before.get(&plan.topic) {
@@ -86,8 +87,8 @@ impl Jobs {
     }
 }
 
-/// The status of the version after `before`, once it has applied the records that were stored at
-/// its start. The error has its last status, if any.
+/// Waits until the job version after `before` has processed the records that existed at its start,
+/// and returns its status. If it fails, pauses or times out, `Err` has its last status, if any.
 async fn caught_up(
     client: &mut Client,
     topic: &str,
@@ -101,7 +102,7 @@ async fn caught_up(
             return Err(None);
         };
         let is_new = status.version > before;
-        // The ends of the sources are 0 until the job has looked at them.
+        // `end_offset` is 0 until the job has read the end offsets of its sources.
         let account = status.account.filter(|it| is_new && it.end_offset > 0);
         if let Some(account) = account
             && account.end_offset.saturating_sub(account.waiting)

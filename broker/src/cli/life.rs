@@ -1,5 +1,5 @@
-//! `job pause|resume|reset|accept-gap|detach|delete`. All but `accept-gap` are changes of topics,
-//! which any Kafka admin client could make too.
+//! `job pause|resume|reset|accept-gap|detach|delete`. All but `accept-gap` are topic operations,
+//! which any Kafka admin client could perform too.
 
 use std::time::Duration;
 
@@ -83,8 +83,8 @@ pub(super) async fn newest_version(client: &mut Client, topic: &str) -> Option<J
         .max_by_key(|version| version.version)
 }
 
-/// Waits a moment until a version after `before` runs, and says when it takes over. Records that
-/// are sent afterwards certainly come after the change.
+/// Waits briefly until a job version after `before` runs, and prints its handover point. Records
+/// that are produced afterwards are certain to follow the change.
 pub(super) async fn tell_of_handover(client: &mut Client, topic: &str, before: &JobStatus) {
     const LOOKS_MAX: usize = 100;
     let mut newest = None;
@@ -123,10 +123,12 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// On a terminal, waits until the version after `before` has read its sources and taken over.
+/// On a terminal, shows progress until the job version after `before` has read its sources and
+/// taken over.
 pub(super) async fn show_progress(client: &mut Client, topic: &str, before: u32) {
     const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-    /// A version that does not start may be waiting for its source.
+    /// Stop waiting after this many polls if the version does not start: it may be waiting for its
+    /// source.
     const STARTING_LOOKS_MAX: usize = 20;
     let spinner = busy(format!("{topic}: starting"));
     let mut starting_looks = 0;
@@ -233,7 +235,7 @@ pub(super) async fn detach(JobArgs { topic, connect }: &JobArgs) -> Result<(), C
     print(&format!("{topic}: detached\n"))
 }
 
-/// Notes on what depends on a job. A command goes on even if that cannot be found out.
+/// Notes on the jobs and rules that depend on a job. A failed lookup becomes a note, not an error.
 pub(super) async fn dependent_notes(
     client: &mut Client,
     topic: &str,
@@ -247,7 +249,7 @@ pub(super) async fn dependent_notes(
     }
 }
 
-/// Begins a note that is a warning.
+/// The prefix that marks a note as a warning.
 pub(super) const WARNING: &str = "warning: ";
 
 pub(super) fn print_notes(topic: &str, notes: &[String]) {

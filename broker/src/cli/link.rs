@@ -222,7 +222,7 @@ async fn promote(args: &PromoteArgs) -> Result<(), CommandError> {
     }
 }
 
-/// `None` while the cluster has no controller.
+/// Sends one promotion request. Returns `None` while the cluster has no controller.
 async fn attempt(
     client: &mut Client,
     request: &Value,
@@ -242,13 +242,13 @@ async fn attempt(
     }
 }
 
-/// What the attempts of one command have reported so far.
+/// What the promotion attempts of one command have reported so far.
 #[derive(Default)]
 struct Progress {
     warnings: BTreeSet<String>,
-    /// What each topic was last said to wait for.
+    /// The last printed reason for waiting, by topic.
     reasons: BTreeMap<String, String>,
-    /// The topics that would lose something, with each loss.
+    /// The topics that were not promoted because data would be lost, as `(topic, loss)` pairs.
     refused: Vec<(String, String)>,
 }
 
@@ -301,7 +301,8 @@ impl Progress {
     }
 }
 
-/// Fails if a promotion would stop.
+/// Prints the report of a promotion's dry run. Fails if any topic would be refused because of
+/// losses.
 fn print_dry_run(report: &PromotionReport) -> Result<(), CommandError> {
     let mut text = String::new();
     for TopicPromotion {

@@ -1,4 +1,4 @@
-//! Times as a person types them, in the time zone of the machine.
+//! Parses and formats times in the machine's local time zone.
 
 use jiff::Timestamp;
 use jiff::civil::{DateTime, Time};
@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 
 const SYSTEM_ZONE: &str = "/etc/localtime";
 
-/// The zone of the variable `TZ`, or else that of the system. A system without one has UTC.
+/// The time zone from the variable `TZ`, or else the system's, or else UTC.
 pub(super) fn zone() -> Result<TimeZone, String> {
     let of_file = |path: &str| TimeZone::tzif(path, &std::fs::read(path).ok()?).ok();
     let Ok(variable) = std::env::var("TZ") else {
@@ -20,8 +20,8 @@ pub(super) fn zone() -> Result<TimeZone, String> {
     found.ok_or_else(|| format!("TZ is {variable:?}, expected a time zone such as Europe/Berlin"))
 }
 
-/// Reads a time with an offset, a local date and time, or a time of day. The last is the first such
-/// time after `after_ms`.
+/// Parses a time with an offset, a local date and time, or a time of day. A time of day means its
+/// first occurrence after `after_ms`.
 pub(super) fn read(text: &str, zone: &TimeZone, after_ms: i64) -> Result<i64, String> {
     if let Ok(time) = text.parse::<Timestamp>() {
         return Ok(time.as_millisecond());
@@ -33,7 +33,7 @@ pub(super) fn read(text: &str, zone: &TimeZone, after_ms: i64) -> Result<i64, St
             true => after.date(),
             false => after.date().tomorrow().ok()?,
         };
-        // The parser would ignore an offset here.
+        // Reject a time of day with a UTC offset, which the parser would silently ignore.
         (!text.contains(['+', '-'])).then(|| day.to_datetime(time))
     });
     let local = local.ok_or_else(|| {
@@ -47,7 +47,7 @@ pub(super) fn read(text: &str, zone: &TimeZone, after_ms: i64) -> Result<i64, St
     })
 }
 
-/// A time with the zone's offset, as [`read`] takes it.
+/// Formats a time with the zone's offset, in a form that [`read`] accepts.
 pub(super) fn text(time_ms: i64, zone: &TimeZone) -> String {
     match Timestamp::from_millisecond(time_ms) {
         Ok(time) => format!("{:.0}", time.display_with_offset(zone.to_offset(time))),

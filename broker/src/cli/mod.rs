@@ -1,11 +1,11 @@
-//! The command line: `serve` and `demo` run brokers; the other commands are clients of one, or need
-//! none.
+//! The command line. `serve` and `demo` run brokers; the other commands are clients or work
+//! offline.
 //!
-//! Data goes to stdout and diagnostics to stderr. Exit codes: 0 done, 1 failed, 2 wrong usage, 70 a
-//! broker that has lost a part of itself and must be restarted. It is no failure if the reader of
-//! our stdout closes it, as `head` does, or if Ctrl-C ends a command.
+//! Data goes to stdout and diagnostics to stderr. The exit codes are 0 for success, 1 for failure,
+//! 2 for wrong usage, and 70 if an essential part of a broker has failed and the broker must be
+//! restarted. A closed stdout, as with `head`, and Ctrl-C do not count as failures.
 
-/// The macros of `std` panic if stderr is closed, which would end a command halfway.
+/// Replaces the `std` macro, which panics if stderr is closed and so would end a command halfway.
 macro_rules! eprint {
     ($($argument:tt)*) => {{
         _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($argument)*));
@@ -82,7 +82,7 @@ use export::ExportCommand;
 const UNOPTIMISED: &str =
     "this build is not optimised; for real loads, use cargo build --release or cargo install";
 
-/// The end of a command's help.
+/// Formats the examples at the end of a command's help.
 fn examples(commands: &[&str]) -> String {
     format!(
         "Examples:\n  streamgauge {}",
@@ -282,7 +282,7 @@ fn run(command: Command) -> Result<(), CommandError> {
     }
 }
 
-/// Runs a command on so many threads, by default one for each core.
+/// Runs a command on a tokio runtime with `threads` workers, by default one for each core.
 fn on_threads<T>(
     threads: Option<usize>,
     command: impl Future<Output = Result<T, CommandError>>,
@@ -299,7 +299,7 @@ fn on_threads<T>(
     let result = runtime.block_on(command);
     let result = result
         .map_err(|it| runtime.block_on(connect::with_similar_name(it, connect::Named::Topic)));
-    // A thread that waits for stdin must not keep the process alive.
+    // Do not wait for blocking threads: one that reads stdin would keep the process alive.
     runtime.shutdown_background();
     result
 }

@@ -1,5 +1,5 @@
-//! Notes on a topic for whoever made, changed or looks at it: settings that do not do what they
-//! seem to, and what its aggregation waits for. They go to stderr.
+//! Notes on stderr after a topic is created, changed or described: settings that do not do what
+//! they seem to, and what the topic's job is waiting for.
 
 use streamgauge_catalog::binding::{bind, unmatched_pattern};
 use streamgauge_catalog::catalogue;
@@ -15,8 +15,8 @@ use streamgauge_replica::topics::METRICS_TOPIC;
 
 use super::report::warn_about;
 
-/// Prints the notes on a topic as it is now. The command has done its work already, so that an
-/// error is only told.
+/// Prints the notes on a topic's current state. An error is only a warning, because the command has
+/// already done its work.
 pub(super) async fn tell(client: &mut Client, topic: &str) {
     if let Err(error) = look_and_tell(client, topic).await {
         warn_about(topic, error);
@@ -24,14 +24,15 @@ pub(super) async fn tell(client: &mut Client, topic: &str) {
 }
 
 async fn look_and_tell(client: &mut Client, topic: &str) -> Result<(), ClientError> {
-    // A broker may take a moment to hear of a new topic.
+    // Wait for the partitions first, since a new topic may take a moment to reach the broker's
+    // metadata.
     client.partitions_of(topic).await?;
     let described = client.describe_topic(topic).await?;
     let configs = client.describe_topic_configs(topic).await?;
     tell_of(client, &described, &configs).await
 }
 
-/// Prints the notes on a topic that has been described.
+/// Prints the notes on a topic, given its metadata and configs.
 pub(super) async fn tell_of(
     client: &mut Client,
     topic: &TopicMetadata,
@@ -51,7 +52,7 @@ pub(super) async fn tell_of(
     Ok(())
 }
 
-/// Says so if the aggregation that makes `topic` cannot read one of its source topics.
+/// Prints a note if the job that writes `topic` cannot read its source topic `source`.
 pub(super) async fn tell_of_source(
     client: &mut Client,
     topic: &str,
@@ -116,8 +117,8 @@ pub(super) async fn tell_of_source(
 }
 
 fn advice_on(topic: &TopicMetadata, configs: &[ConfigEntry], brokers: &[i32]) -> Vec<String> {
-    // Apache Kafka, which these commands work with too, does not have this setting. The advice is
-    // about this version of Streamgauge.
+    // The advice is specific to this version of Streamgauge. Skip it for Apache Kafka, which these
+    // commands also support, and which lacks the config `aggregation`.
     if topic.is_internal || !configs.iter().any(|config| config.name == AGGREGATION) {
         return Vec::new();
     }
@@ -125,7 +126,7 @@ fn advice_on(topic: &TopicMetadata, configs: &[ConfigEntry], brokers: &[i32]) ->
     let own: ConfigMap = own
         .filter_map(|config| Some((config.name.clone(), config.value.clone()?)))
         .collect();
-    // Clients are not told of witnesses, but any third broker can be one.
+    // Metadata does not list witnesses, so assume one for two replicas if there is a third broker.
     let voters = topic.partitions.values().map(|partition| {
         let replicas = &partition.replicas;
         let has_third = brokers.iter().any(|id| !replicas.contains(id));

@@ -1,7 +1,8 @@
-//! Decides which of several jobs `apply --from` leaves alone, and words the advice on `--from`.
+//! Decides which of several jobs `apply --from` does not recompute, and formats the advice on
+//! `--from`.
 //!
-//! `--from` is usually meant for the one job that has changed. Another job whose source has lost
-//! its beginning would lose results that nothing can compute again.
+//! `--from` is usually meant for the one job that has changed. Recomputing another job whose oldest
+//! source records have been deleted would lose results for good.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +17,11 @@ use streamgauge_protocol::error::ErrorCode;
 use super::error::CommandError;
 use super::report::shell_word;
 
-/// The jobs that must not be recomputed, by topic. Each has a note that says why, or the error that
-/// has prevented the check.
+/// The jobs that must not be recomputed, by topic, each with the reason or the error of the check.
 pub(super) type Spared = BTreeMap<String, Result<String, CommandError>>;
 
-/// Call this before any declaration is applied, so that neither their order nor a dry run matters.
+/// Finds the jobs that `--from` must not recompute. Call this before any declaration is applied, so
+/// that the result does not depend on their order or on a dry run.
 pub(super) async fn spared_jobs(
     client: &mut Client,
     declarations: &[Declaration],
@@ -44,10 +45,11 @@ pub(super) async fn spared_jobs(
     spared
 }
 
-/// Says what the sources lack, if the job can keep its state and a reset would lose results.
+/// Describes the missing source records, if the job can keep its state and a reset would lose
+/// results.
 ///
-/// A derived source counts as it is now, even if this call recomputes it: that may be refused, and
-/// the jobs that read it follow it anyway.
+/// A derived source is checked in its current state, even if the same command recomputes it: that
+/// recomputation may be refused, and the jobs that read the source follow it anyway.
 async fn loss(
     client: &mut Client,
     job: &Declaration,
@@ -65,8 +67,8 @@ async fn loss(
     Ok(shortfall.map(ToString::to_string))
 }
 
-/// True if the job exists, and would continue with its state without `--from`. The texts are not
-/// compared, because an edit of one INSERT changes that of every job of a script.
+/// Whether the job exists, and would keep its state without `--from`. This does not compare the
+/// declarations' texts, because editing one INSERT changes the text of every job in a script.
 async fn keeps_state(client: &mut Client, job: &Declaration) -> Result<bool, ClientError> {
     match declaration_of(client, &job.topic).await {
         Ok(_) => {}
@@ -85,7 +87,7 @@ fn is_unknown_topic(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// Words advice for a call with several jobs, where an added flag would apply to all of them.
+/// Adapts advice to a command with several jobs, where a suggested flag would apply to all of them.
 #[derive(Debug, Default)]
 pub(super) struct Advice {
     /// The file of each job, by topic.
@@ -101,7 +103,8 @@ impl Advice {
         }
     }
 
-    /// Adds the command for the job's own file to a message that advises `--from` or `--force`.
+    /// If the message suggests `--from` or `--force`, appends a command that applies only this
+    /// job's file.
     pub fn complete(&self, topic: &str, message: &str, from: Option<&Position>) -> String {
         let Some(file) = self.files.get(topic).filter(|_| self.files.len() > 1) else {
             return message.to_owned();

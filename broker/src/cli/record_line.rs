@@ -26,7 +26,8 @@ pub(super) struct ParsedRecord {
     pub headers: Vec<ParsedHeader>,
 }
 
-/// Without a separator the whole line is the value. With one, the text before it is the key.
+/// Parses a plain line. The text before `separator` is the key; with no separator, the line is the
+/// value.
 pub(super) fn parse_plain(line: &[u8], separator: Option<&[u8]>) -> Result<ParsedRecord, String> {
     let Some(separator) = separator else {
         return Ok(ParsedRecord {

@@ -1,4 +1,4 @@
-//! Prints errors, warnings and notes to stderr, all in one form.
+//! Prints errors, warnings and notes to stderr in a uniform format.
 
 use std::fmt::Display;
 use std::sync::OnceLock;
@@ -13,7 +13,7 @@ use super::terminal::{printable, printable_lines};
 /// The most characters of a source line on each side of its caret.
 const CONTEXT_MAX: usize = 100;
 
-/// The options with which this command has reached its cluster. A suggested command needs them too.
+/// This command's connection flags, which are appended to the commands that hints suggest.
 pub(super) static CONNECTION_OPTIONS: OnceLock<String> = OnceLock::new();
 
 static WARNINGS: AtomicU64 = AtomicU64::new(0);
@@ -26,7 +26,7 @@ pub(super) struct StrictArgs {
 }
 
 impl StrictArgs {
-    /// Fails for the warnings since the last check.
+    /// With `--strict`, fails if there have been warnings since the last check.
     pub fn check(&self) -> Result<(), CommandError> {
         match WARNINGS.swap(0, Ordering::Relaxed) {
             count @ 1.. if self.strict => Err(CommandError::Refused(format!(
@@ -42,7 +42,7 @@ pub(super) fn report(message: &Message) {
     eprint!("{}", rendered(message));
 }
 
-/// `line` may end with a remedy; see [`streamgauge_common::message::with_help`].
+/// Prints a warning. `line` may end with a hint; see [`streamgauge_common::message::with_help`].
 pub(super) fn warn(line: impl Display) {
     report(&Message::warning(line));
 }
@@ -60,7 +60,7 @@ pub(super) fn rendered(message: &Message) -> String {
         (message.severity == Severity::Warning).into(),
         Ordering::Relaxed,
     );
-    // Warnings quote records. An error may have several lines by design.
+    // Keep line breaks only in errors, where they are intended. Warnings may quote record contents.
     let mut text = match message.severity {
         Severity::Error => format!(
             "error: {}\n",
@@ -85,7 +85,8 @@ fn connects(command: &str) -> bool {
     !command.starts_with("serve") && !command.ends_with("--help")
 }
 
-/// A remedy whose commands, which stand in backticks, reach the same cluster.
+/// Appends the connection flags to the backticked commands in a hint, so that they reach the same
+/// cluster.
 pub(super) fn runnable(help: &str) -> String {
     let options = CONNECTION_OPTIONS.get().map_or("", String::as_str);
     let parts = help.split('`').enumerate().map(|(at, part)| {
@@ -107,7 +108,8 @@ pub(super) fn shell_word(text: &str) -> String {
     }
 }
 
-/// The remedy for a duration such as `7d` in a Kafka setting, whose name ends in its unit.
+/// A hint that converts a duration such as `7d` to a number, for a Kafka setting whose name ends in
+/// its unit.
 pub(super) fn duration_help(setting: &str, value: &str) -> Option<String> {
     let units = [(".ms", 1), (".minutes", 60_000), (".hours", 3_600_000)];
     let (_, unit_ms) = units.into_iter().find(|(end, _)| setting.ends_with(end))?;

@@ -10,9 +10,9 @@ use super::error::CommandError;
 use super::terminal::{print, table};
 use super::topic::key_value;
 
-/// The rows are held in memory until all are read.
+/// The maximum of `--limit`, since the rows are held in memory until all are read.
 const ROWS_MAX: i64 = 1_000_000;
-/// The most rows that the broker puts on a page.
+/// The most rows that the broker returns in one page of results.
 const PAGE_ROWS_MAX: usize = 10_000;
 
 #[derive(Debug, Args)]
@@ -32,7 +32,7 @@ pub(super) struct RowsArgs {
     answer: AnswerArgs,
 }
 
-/// Values stay as they are written: a decimal may have more digits than a float.
+/// A row by column name. Values stay raw JSON, since a decimal may have more digits than a float.
 type Row = IndexMap<String, Box<RawValue>>;
 
 #[derive(Deserialize)]
@@ -84,7 +84,7 @@ pub(super) async fn run(args: &RowsArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The names of the columns, then a line for each row.
+/// The cells of the table: a header with the column names, then a line for each row.
 fn cells(rows: &[Row]) -> Vec<Vec<String>> {
     let names: IndexSet<&String> = rows.iter().flat_map(Row::keys).collect();
     let cell = |row: &Row, name: &String| match row.get(name).map(|value| value.get()) {

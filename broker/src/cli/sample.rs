@@ -16,21 +16,21 @@ use streamgauge_protocol::batch::{BatchBuilder, Header};
 use super::error::CommandError;
 use super::{ConnectArgs, ask, decoding};
 
-/// How much is read of each topic.
+/// Limits on how much of each topic is read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
-    /// So many of the newest records of a stream.
+    /// The number of newest records to read from a stream.
     pub records: u32,
     /// A table is read whole, unless a partition has more records than this.
     pub table_records_max: u32,
-    /// Reading more than this fails.
+    /// Reading more bytes than this from one topic is an error.
     pub bytes_max: usize,
 }
 
-/// Records by partition, or by the numbers that a job has for the partitions of its inputs.
+/// Records keyed by partition, or by [`source_id`] for the inputs of a job.
 pub(super) type Records = BTreeMap<i32, VecDeque<ConsumedRecord>>;
 
-/// The records on which a job is tried.
+/// The sampled source records for a dry run of a job.
 #[derive(Debug, Default)]
 pub(super) struct Sample {
     pub records: Records,
@@ -38,7 +38,7 @@ pub(super) struct Sample {
     pub has_partial_table: bool,
 }
 
-/// Reads the sources of a plan, and gives it the schemas of their records.
+/// Samples the sources of a plan, and adds the schemas of their records to `plan.schemas`.
 pub(super) async fn read(
     connect: &ConnectArgs,
     plan: &Plan,
@@ -49,16 +49,16 @@ pub(super) async fn read(
         .await
 }
 
-/// Reads each topic once for all the jobs that are tried on it.
+/// Caches samples, so that a topic is read only once for the dry runs of several jobs.
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
-    /// By topic and the number of records. It keeps up to `Bounds::bytes_max` of them.
+    /// The results of `ends`, keyed by topic and record limit, up to `Bounds::bytes_max` in total.
     ends: BTreeMap<(String, u32), (Records, bool)>,
     bytes: usize,
 }
 
 impl Sampler {
-    /// Like [`read`], for some of the sources.
+    /// Like [`read`], but only for the source topics that `is_wanted` accepts.
     pub async fn read(
         &mut self,
         connect: &ConnectArgs,
@@ -119,7 +119,7 @@ fn needs_schemas(format: &Format) -> bool {
     matches!(format, Format::Avro | Format::Protobuf)
 }
 
-/// Adds the schema of a record's key to `schemas`, if it names one that they lack.
+/// Fetches the schema of a record's key into `schemas`, if the key has a schema id that is missing.
 async fn fetch_key_schema(
     record: &ConsumedRecord,
     schemas: &Schemas,
@@ -141,7 +141,8 @@ async fn fetch_key_schema(
     Ok(())
 }
 
-/// The `last` records of each partition of a topic, and whether these are all. Then their size.
+/// Reads the `last` records of each partition of a topic. Returns the records, whether they are the
+/// whole topic, and their size in bytes.
 async fn ends(
     connect: &ConnectArgs,
     topic: &str,
@@ -201,7 +202,7 @@ fn keep_newest(records: &mut Records, wanted: usize) {
     }
 }
 
-/// Runs a job over records, and ends all its windows after them.
+/// Runs a job over the records in memory, and then closes all its windows.
 pub(super) fn run(plan: &Plan, mut sources: Records) -> Result<Outcome, String> {
     let mut unread: Vec<i32> = sources.keys().copied().collect();
     let mut dry_run =

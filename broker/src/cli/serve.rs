@@ -22,10 +22,11 @@ use super::report;
 use super::terminal::PrintableFields;
 use super::topic::key_value;
 
-/// The exit code of a broker that has lost a part of itself (`EX_SOFTWARE` of sysexits.h).
+/// The exit code if an essential part of the broker fails (`EX_SOFTWARE` of sysexits.h).
 const BROKER_FAILED: i32 = 70;
 
-/// Where the image keeps its data, and where compose files for Kafka's images mount a volume.
+/// The data directory of our container image, and the path at which compose files for Kafka's
+/// images mount a volume.
 const IMAGE_DATA: &str = "/var/lib/streamgauge/data";
 const KAFKA_DATA: &str = "/var/lib/kafka/data";
 
@@ -82,7 +83,7 @@ pub(super) async fn run(config: BrokerConfig) -> Result<(), CommandError> {
     if cfg!(debug_assertions) {
         tracing::info!("{}", super::UNOPTIMISED);
     }
-    // Records and credentials are for the owner of the files alone.
+    // Create files with access for their owner only, since they hold records and credentials.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     server::serve(config).await.map_err(|error| match error {
         ServeError::Failed(failure) => end(&failure),
@@ -92,7 +93,7 @@ pub(super) async fn run(config: BrokerConfig) -> Result<(), CommandError> {
 
 /// Ends the process, with the failure as the last line of the log.
 fn end(failure: &Failure) -> ! {
-    // The other threads still run. While this one has stderr, they cannot log behind its line.
+    // Hold the stderr lock, so that the threads that still run cannot log after this line.
     let _stderr = io::stderr().lock();
     tracing::error!(
         part = failure.part,
@@ -102,7 +103,7 @@ fn end(failure: &Failure) -> ! {
     std::process::exit(BROKER_FAILED)
 }
 
-/// The settings of the file, the environment and the flags.
+/// Loads the broker settings from the config file, the environment and the flags.
 pub(super) fn load(args: &ServeArgs) -> Result<BrokerConfig, CommandError> {
     let mut loader = ConfigLoader::new();
     if let Some(path) = &args.config {
@@ -184,7 +185,7 @@ pub(super) fn finish(loader: ConfigLoader) -> Result<BrokerConfig, CommandError>
     })
 }
 
-/// Turns `host:port` into a listener with the usual name.
+/// Prefixes `host:port` with the listener name `PLAINTEXT`, unless it already has a name.
 pub(super) fn listener(text: &str) -> String {
     if text.contains("://") {
         text.to_owned()
@@ -211,7 +212,7 @@ fn log_as_configured(config: &BrokerConfig) -> Result<(), CommandError> {
     })?;
     let (filter, handle) = reload::Layer::new(filter);
     log_levels::install(&config.log_filter, move |filter| {
-        // The filter is the configured one with more levels, so it is valid.
+        // The filter is the configured one plus extra log level directives, so it is valid.
         drop(handle.reload(EnvFilter::new(filter)));
     });
     let filtered = tracing_subscriber::registry().with(filter);

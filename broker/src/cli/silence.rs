@@ -144,7 +144,8 @@ async fn add(args: &AddArgs) -> Result<(), CommandError> {
     print(&format!("silence {} lasts {period}\n", silence.id))
 }
 
-/// A silence may be for an alert that has yet to fire, so only a near miss is suspicious.
+/// Suggests an active alert if the given alert name looks like a typo of it. Any other unknown name
+/// is accepted, since a silence may be for an alert that has not fired yet.
 async fn similar_alert(args: &AddArgs) -> Option<String> {
     let alerts: Value = parse(&ask::get(&args.connect, "/api/alerts").await.ok()?).ok()?;
     let active = Vec::from_iter(
@@ -186,7 +187,7 @@ async fn preview(args: &AddArgs) -> Result<(), CommandError> {
     print(&table(&rows))
 }
 
-/// The first condition may be the name of an alert.
+/// Converts conditions to label matchers. The first condition may be a bare alert name.
 fn matchers(conditions: &[String]) -> Vec<String> {
     Vec::from_iter(conditions.iter().enumerate().map(|(index, condition)| {
         match index == 0 && !condition.contains('=') && !condition.contains("!~") {
@@ -232,7 +233,7 @@ fn body(args: &AddArgs) -> Result<Value, String> {
     }))
 }
 
-/// Times that the user has typed are repeated in local time.
+/// Formats the period of a silence, in local time if the user gave `--from` or `--until`.
 fn period(args: &AddArgs, from: i64, until: i64) -> String {
     match local_time::zone() {
         Ok(zone) if args.from.is_some() || args.until.is_some() => {

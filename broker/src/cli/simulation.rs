@@ -1,7 +1,8 @@
 //! Runs declarations over records in memory, with a simulated clock.
 //!
-//! Each job reads its sources in the order of their timestamps, which move its clock. At the end,
-//! its watermark advances to a given time, so the results are those of a job that has caught up.
+//! Each job reads its source records in timestamp order, and each timestamp advances its clock. At
+//! the end, its watermark advances to a given time, so the results are those of a job that has
+//! caught up.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +29,7 @@ pub(super) struct Simulation {
 }
 
 impl Simulation {
-    /// The plans of the jobs that lead to a topic and have not run yet, with sources first.
+    /// Plans the jobs that are needed to compute `topic` and have not run yet, upstream jobs first.
     pub fn plans_for(&self, topic: &str, jobs: &[Declaration]) -> Result<Vec<Plan>, CommandError> {
         let (mut plans, mut wanted) = (Vec::<Plan>::new(), VecDeque::from([(topic.to_owned(), 0)]));
         while let Some((topic, depth)) = wanted.pop_front() {
@@ -44,7 +45,8 @@ impl Simulation {
                 )));
             }
             let mut job = self.sources.as_new(job)?;
-            // The timestamp of a record is the time at which the job reads it.
+            // If the job has a clock, use record timestamps for it: they are the simulated read
+            // times.
             job.time.clock = job.time.clock.and(Some(Clock::Append));
             let plan = self.sources.plan_as_declared(&job)?;
             wanted.extend(
@@ -98,7 +100,7 @@ impl Simulation {
                 headers: Vec::new(),
             });
         let mut results = Vec::from_iter(results);
-        // Later jobs get each window once, since their plans may not expect revisions.
+        // Drop replaced window results, since downstream plans may not expect revisions.
         if !plan.writes_records() && !plan.writes_rows() {
             results = without_replaced(&results, plan.key == ResultKey::Group)
                 .cloned()
@@ -126,7 +128,8 @@ impl Simulation {
     }
 }
 
-/// The last value of each key. With `key: group`, only the timestamp tells the window.
+/// Returns the last result for each key, unless it is a tombstone. `by_timestamp` makes the
+/// timestamp part of the key, since with `key: group` only the timestamp identifies the window.
 pub(super) fn without_replaced(
     results: &[ConsumedRecord],
     by_timestamp: bool,
@@ -149,7 +152,7 @@ fn run(plan: &Plan, mut records: Records, until_ms: i64) -> Result<Outcome, Stri
     let mut now_ms = times.min().unwrap_or(until_ms);
     let mut dry_run = DryRun::simulated(plan.clone(), &sources, now_ms);
     loop {
-        // Of two records with one timestamp, that of a table comes first.
+        // Pick the oldest record. On equal timestamps, a table's record precedes a stream's.
         let heads = records.iter().filter_map(|(source, it)| {
             Some((it.front()?.timestamp, time_of(*source).is_some(), *source))
         });

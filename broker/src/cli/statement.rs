@@ -37,14 +37,14 @@ pub(super) struct StatementArgs {
     max_out_of_orderness: Option<String>,
 }
 
-/// The lines of the declaration before the statement.
+/// The number of lines that precede the statement in the generated YAML declaration.
 const LINES_BEFORE: usize = 3;
-/// The spaces before each line of the statement.
+/// The indentation of the statement in the generated YAML, in spaces.
 const INDENT: usize = 2;
 
 impl StatementArgs {
-    /// The declaration; `None` if no statement is given. Every error goes to stderr, with its
-    /// place in the statement.
+    /// Builds the declaration, or returns `None` if no statement is given. Prints every error to
+    /// stderr, with its position in the statement.
     pub(super) fn declaration(&self) -> Result<Option<Declaration>, CommandError> {
         let (Some(statement), Some(topic)) = (&self.statement, &self.topic) else {
             return Ok(None);
@@ -91,7 +91,7 @@ impl StatementArgs {
     }
 }
 
-/// The fields that give each topic of a job a format.
+/// Returns the YAML fields `from` and `join` that set `format` for each source topic of a job.
 fn sources(job: &Declaration, format: &str) -> String {
     let topics = IndexSet::<&String>::from_iter(job.sources().map(|source| &source.topic));
     let mut sources = topics
@@ -104,7 +104,8 @@ fn sources(job: &Declaration, format: &str) -> String {
     }
 }
 
-/// The error with its place in the statement, or else with the option that has it.
+/// Maps an error in the generated YAML to its position in the statement, or else to the
+/// command-line option that caused it.
 fn in_arguments(mut error: Diagnostic, statement: &str) -> Message {
     let is_of_format = error.field.contains(".format");
     if error.line > LINES_BEFORE && !is_of_format {

@@ -47,7 +47,7 @@ pub(super) fn table(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// A time as RFC 3339 text, or as a number where there is no such text: records may have any time.
+/// Formats a time as RFC 3339, or as a number if it is out of range, as a record's time may be.
 pub(super) fn time_text(milliseconds: i64) -> String {
     /// The end of the year 9999.
     const END_MS: u64 = 253_402_300_800_000;
@@ -59,7 +59,7 @@ pub(super) fn time_text(milliseconds: i64) -> String {
     }
 }
 
-/// Whole seconds are precise enough.
+/// Formats a duration, rounded down to whole seconds.
 pub(super) fn duration_text(milliseconds: i64) -> String {
     let seconds = milliseconds.max(0).unsigned_abs() / 1000;
     humantime::format_duration(Duration::from_secs(seconds)).to_string()
@@ -73,11 +73,11 @@ pub(super) fn or_dash(text: String) -> String {
     }
 }
 
-/// Text from elsewhere on one line, without characters that would control the terminal.
+/// Escapes line breaks and terminal control characters, so that untrusted text is safe to print.
 pub(super) fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
-        // These separate lines, or change the direction of the text after them.
+        // Unicode line and paragraph separators, and bidirectional control characters.
         let is_layout = matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
         if character.is_control() || is_layout {
             out.extend(character.escape_default());
@@ -88,13 +88,13 @@ pub(super) fn printable(text: &str) -> String {
     out
 }
 
-/// Like [`printable`], for text that has several lines by design.
+/// Like [`printable`], but keeps newlines.
 pub(super) fn printable_lines(text: &str) -> String {
     let lines: Vec<String> = text.split('\n').map(printable).collect();
     lines.join("\n")
 }
 
-/// Formats the message and the fields of a log line as usual, but [`printable`]. They contain names
+/// Formats the message and the fields of a log line through [`printable`], since they contain names
 /// that clients have chosen.
 pub(super) struct PrintableFields;
 
@@ -106,7 +106,7 @@ impl<'w> FormatFields<'w> for PrintableFields {
     }
 }
 
-/// Writes log lines for people to stderr.
+/// Sets up human-readable logging to stderr.
 pub(super) fn log_to_stderr(filter: EnvFilter) {
     log_through(filter, io::stderr().is_terminal(), io::stderr);
 }
@@ -123,7 +123,7 @@ pub(super) fn log_through<W: Write + 'static>(
         .with_target(false)
         .fmt_fields(PrintableFields)
         .finish();
-    // If a subscriber has been set before, it stays.
+    // Ignore the error if a subscriber is already set, and keep that one.
     let _ = tracing::subscriber::set_global_default(subscriber);
 }
 
@@ -137,7 +137,7 @@ pub(super) async fn stop_signal() -> io::Result<()> {
     }
 }
 
-/// Asks on the terminal. Without one, the answer is no.
+/// Prompts for yes or no on the terminal. Returns false if there is no terminal.
 pub(super) fn confirm(question: &str) -> Result<bool, CommandError> {
     let mut answer = String::new();
     if io::stdin().is_terminal() && io::stderr().is_terminal() {
@@ -149,7 +149,7 @@ pub(super) fn confirm(question: &str) -> Result<bool, CommandError> {
     Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
 }
 
-/// Shows a spinner with this text until it is dropped, if stderr is a terminal.
+/// Returns a spinner that shows `text` until it is dropped, if stderr is a terminal.
 pub(super) fn busy(text: String) -> indicatif::ProgressBar {
     let spinner = indicatif::ProgressBar::new_spinner().with_message(text);
     spinner.enable_steady_tick(std::time::Duration::from_millis(200));

@@ -133,7 +133,8 @@ pub(super) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         })
 }
 
-/// The config that was probably meant. Brokers refuse one in Kafka's words, which have no remedy.
+/// Suggests a fix for a config's name or duration value. Brokers reject an invalid config with
+/// Kafka's error message, which has no hint.
 fn config_help((name, value): &(String, String)) -> Option<String> {
     let in_ms = format!("{}.ms", name.trim_end_matches(".ms"));
     match topic_definition(&in_ms).and(duration_help(&in_ms, value)) {
@@ -194,7 +195,8 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
     }
 }
 
-/// `None` if the cluster has no remote store, or does not tell.
+/// Describes up to what time the topic and the cluster are backed up. `None` if the cluster has no
+/// remote store, or the request fails.
 async fn saved_times(client: &mut Client, topic: &str) -> Option<String> {
     let target = format!("/api/topics/{}", ask::encoded(topic));
     let answer = ask::call_with(client, "GET", &target, None).await.ok()?;
@@ -224,7 +226,7 @@ async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
         topic.name,
         topic.partitions.len()
     );
-    // Apache Kafka has neither this config nor the request.
+    // Skip the backup status on Apache Kafka, which has neither this config nor that request.
     if configs.iter().any(|it| it.name == BACKUP) {
         text.extend(saved_times(&mut client, &topic.name).await);
     }
@@ -283,7 +285,7 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
             .await?;
         let after = StoredTopic::find(&mut client, &args.topic).await;
         if let (Ok(Some(before)), Ok(Some(mut after))) = (before, after) {
-            // The broker that has answered may not know the new values yet.
+            // Overlay the new values, since the broker that responded may not have them yet.
             after.in_force.extend(
                 changes
                     .into_iter()
@@ -326,7 +328,7 @@ async fn delete(args: &DeleteArgs) -> Result<(), CommandError> {
             true => ", its job and that job's state",
             false => "",
         };
-        // Apache Kafka has no jobs to ask for.
+        // Look up the dependent jobs. An error is ignored, since Apache Kafka has no jobs.
         let dependents = Dependents::of(&mut client, topic).await;
         client.delete_topic(topic).await?;
         eprintln!("deleted topic {topic} with {records}{job}");
@@ -338,10 +340,10 @@ async fn delete(args: &DeleteArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// How many records a topic has, as far as that is known.
+/// Describes a topic's records for a message, with an upper bound on their count if available.
 pub(super) async fn records_text(client: &mut Client, topic: &str) -> String {
     let has_leaders = |it: TopicMetadata| it.partitions.values().all(|it| it.leader >= 0);
-    // The count would wait for an election.
+    // Skip the count if a partition has no leader, since it would block until an election.
     let count = match client.describe_topic(topic).await.is_ok_and(has_leaders) {
         true => retained_offsets(client, topic).await.ok(),
         false => None,

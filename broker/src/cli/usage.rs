@@ -1,5 +1,5 @@
-//! Gives clap's usage errors a tip that fits. Its own ones pass an unknown option as a value, and
-//! suggest `job pause` for `job status`.
+//! Replaces the tips in clap's usage errors. Clap's own tips suggest passing an unknown option as a
+//! value, or `job pause` for `job status`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -8,7 +8,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, Error};
 use streamgauge_common::diagnostic::did_you_mean;
 
-/// `words` are the process's arguments.
+/// Replaces the tip for an unknown subcommand or argument. `words` are the process's arguments.
 pub(super) fn with_fitting_tip(
     mut error: Error,
     root: &Command,
@@ -44,7 +44,7 @@ pub(super) fn with_fitting_tip(
                     || typed.starts_with(it)
                     || did_you_mean(&typed, [it.as_str()]).is_some()
             };
-            // This would show the use of clap's suggestion.
+            // Remove the usage line, since it would include the option that clap suggested.
             error.remove(ContextKind::Usage);
             similar.filter(is_near).map_or_else(
                 || usage_of(command, &typed, &words),
@@ -60,7 +60,7 @@ pub(super) fn with_fitting_tip(
     error
 }
 
-/// The command that `list topics` or `create topic` means.
+/// Suggests the right command if verb and noun are swapped, as in `list topics` or `create topic`.
 fn swapped(root: &Command, words: &[OsString]) -> Option<String> {
     let [verb, noun, ..] = words else { return None };
     let noun = root.find_subcommand(noun.to_str()?.trim_end_matches('s'))?;

@@ -98,7 +98,8 @@ pub(super) async fn run(command: UserCommand) -> Result<(), CommandError> {
     }
 }
 
-/// Whether a broker has a SASL listener. `None` if the user may not see its configs.
+/// Whether the first broker has a SASL listener. `None` if its configs cannot be read, as when the
+/// user lacks the permission.
 async fn asks_for_login(client: &mut Client) -> Option<bool> {
     const BROKER_RESOURCE: i8 = 4;
     let broker = *client.broker_ids().first()?;
@@ -135,7 +136,8 @@ async fn asks_for_login(client: &mut Client) -> Option<bool> {
     }))
 }
 
-/// Reads from a pipe or a file: an argument or a terminal would show the password to others.
+/// Reads the password from stdin, which must be a pipe or a file. An argument or a terminal would
+/// expose it to others.
 fn password() -> Result<Secret, CommandError> {
     let mut line = String::new();
     if !io::stdin().is_terminal() {

@@ -36,7 +36,8 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
     for declaration in &documents.declarations {
         let (topic, source) = (&declaration.topic, &declaration.from.topic);
         let mut others = documents.declarations.iter();
-        // Rules are about the columns of the results in their source topic.
+        // Alert rules can be checked fully only if the job that writes their source is declared
+        // too.
         let is_unknown =
             !declaration.rules.is_empty() && !others.any(|other| other.topic == *source);
         let unless = match is_unknown {

@@ -1,4 +1,4 @@
-//! `topic window`: the source records that a result was made of.
+//! `topic window`: prints the source records from which a result was computed.
 
 use clap::Args;
 use serde_json::{Map, Value};

@@ -1,8 +1,9 @@
 //! The remaining copies of one Raft group, and how one of them becomes its only voter.
 //!
-//! The chosen log gets ordinary membership changes in a new term, so replicas that are added later
-//! learn the members from it as always. The saved state of every remaining replica gets the outcome
-//! at once, as from a snapshot. So no other replica can be elected under the old membership.
+//! Ordinary membership changes are appended to the chosen log in a new term, so replicas that are
+//! added later learn the membership in the usual way. The new membership is also written directly
+//! to the saved state of every remaining replica, as a snapshot would do, so that no other replica
+//! can be elected under the old one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -25,8 +26,8 @@ use uuid::Uuid;
 use super::survivor::Survivor;
 use super::{Fate, RecoverError, refused};
 
-/// The lost brokers may have had later terms. Clients ignore a leader whose epoch is below one that
-/// they have seen.
+/// How far a recovery raises the Raft term. The lost brokers may have reached later terms, and
+/// clients ignore a leader whose epoch is below one that they have seen.
 const SKIPPED_TERMS: u64 = 1_000;
 const STUBS_AT_ONCE_MAX: usize = 4096;
 
@@ -36,7 +37,7 @@ pub struct Group {
     key: PartitionKey,
     /// The usable copies, the best one first.
     copies: Vec<Replica>,
-    /// The Raft id that each remaining broker has as a witness, and its promises.
+    /// For each remaining broker: its Raft id as a witness, and its saved witness state.
     testimonies: Vec<(u64, Testimony)>,
     has_unusable: bool,
     now_ms: i64,
@@ -87,14 +88,15 @@ impl Group {
         Ok(group)
     }
 
-    /// A Raft snapshot can tell a replica of uploads that no remaining log reaches. That replica
-    /// would serve the lost records at offsets that new ones take.
+    /// Fails if a replica's remote log state is newer than the best remaining log, as it can be
+    /// after a Raft snapshot. That replica would serve lost records at offsets that new records
+    /// reuse.
     fn check_remote_logs(&self, survivors: &[Survivor]) -> Result<(), RecoverError> {
         let last = self.copies.first().map_or(0, |it| it.log.last_index().0);
         for survivor in survivors {
             let path = survivor.path(&self.name);
             let topic_id = streamgauge_process::ids::to_base64(self.key.topic_id);
-            // A damaged replica is replaced, whatever it knows.
+            // Ignore an unreadable state, since a corrupt replica is replaced anyway.
             if let Ok(Some(remote)) = Log::saved_remote(&RealDisk, &path)
                 && remote.revision > last
                 && !self.copies.is_empty()
@@ -143,7 +145,8 @@ impl Group {
         self.copies.first().ok_or_else(none)
     }
 
-    /// `assigned` has the Raft ids of the voters according to the metadata.
+    /// Returns the outcome that a recovery has for this group. `assigned` has the Raft ids of the
+    /// voters according to the metadata.
     pub fn fate(&self, assigned: &[u64]) -> Fate {
         let Some(best) = self.copies.first() else {
             return if self.has_unusable {
@@ -159,7 +162,8 @@ impl Group {
         let left = self.copies.iter().filter(|copy| {
             voters.contains(&raft_id(copy.broker)) && copy.state.settled >= copy.state.joins_after
         });
-        // A witness vouches for a copy that it would elect.
+        // Count the witnesses that would vote for the best copy, since it has all that they
+        // acknowledged.
         let (index, term) = best.last();
         let vouching = self
             .testimonies
@@ -168,12 +172,12 @@ impl Group {
         Fate::Restored {
             from: best.broker,
             end_offset: best.log.next_offset(),
-            // Half of the voters have a member in every majority.
+            // If half of the voters remain, every majority that committed a record includes one.
             is_complete: is_steady && 2 * (left.count() + vouching.count()) >= voters.len(),
         }
     }
 
-    /// Makes an empty copy, for a group that has none.
+    /// Creates an empty replica on `broker`, for a group that has no copy left.
     pub fn create_on(&mut self, survivors: &[Survivor], broker: i32) -> Result<(), RecoverError> {
         for survivor in survivors.iter().filter(|survivor| survivor.id == broker) {
             let path = survivor.path(&self.name);
@@ -199,8 +203,9 @@ impl Group {
         Ok(())
     }
 
-    /// Makes the best copy the only voter, and appends `batches` to it. `epoch` is that of the
-    /// last known assignment, to `members`. Returns the epoch that the next one must exceed.
+    /// Makes the best copy the only voter, and appends `batches` to it. `epoch` and `members` are
+    /// the epoch and the brokers of the last known assignment. Returns the epoch that the next
+    /// assignment must exceed.
     pub fn force(
         &mut self,
         survivors: &mut [Survivor],
@@ -242,7 +247,8 @@ impl Group {
                 ..SavedState::default()
             };
             if survivor.id == chosen {
-                // The broker may yet hear of earlier assignments. They must not remove this copy.
+                // Raise the epochs, so that earlier assignments that arrive later cannot remove
+                // this copy.
                 (state.settled, state.joins_after) = (epoch, epoch);
             }
             survivor.save(key, state)?;
@@ -250,7 +256,7 @@ impl Group {
         Ok(epoch)
     }
 
-    /// Spares the brokers a scan at their start.
+    /// Closes the logs cleanly, so that the brokers need not scan them at startup.
     pub fn close(mut self) -> Result<(), StorageError> {
         self.copies.iter_mut().try_for_each(|copy| copy.log.close())
     }
@@ -260,8 +266,9 @@ fn was_removed(state: &SavedState) -> bool {
     state.voters.is_empty()
 }
 
-/// Sorts copies as an election would. Without a majority, a later term alone does not prove that a
-/// log holds what another copy knows to be committed, so that counts first.
+/// Sorts copies, best first. Those that hold the latest entry known to be committed come first,
+/// since without a majority a later term does not prove that. Ties are broken by last term and last
+/// index, as in a Raft election.
 fn rank(copies: &mut [Replica]) {
     let (index, term) = copies
         .iter()
@@ -349,8 +356,8 @@ impl Replica {
             .collect())
     }
 
-    /// The changes that lead from the membership at the log's end to this replica alone. Raft
-    /// passes over the removal of a replica that is no member.
+    /// Returns the membership changes that make this replica the only member, starting from the
+    /// membership at the log's end. Raft ignores the removal of a non-member.
     fn changes_to_be_alone(&self, initial_voters: &[u64]) -> Vec<ConfChangeV2> {
         let (own, state) = (raft_id(self.broker), &self.state);
         let mut others: BTreeSet<u64> = initial_voters.iter().copied().collect();
@@ -366,7 +373,7 @@ impl Replica {
             Some(last) => last.enter_joint().is_some(),
             None => !state.voters_outgoing.is_empty(),
         };
-        // An empty change leaves a joint membership.
+        // If the group is in joint consensus, exit it first with an empty change.
         let mut changes = Vec::from_iter(is_joint.then(ConfChangeV2::default));
         changes.push(change(ConfChangeType::AddNode, own));
         changes.extend(

@@ -1,4 +1,4 @@
-//! Reads the metadata from a log that no broker has open, and makes the records of a recovery.
+//! Reads the metadata log offline, and builds the metadata records that a recovery appends.
 
 use bytes::Bytes;
 use streamgauge_cluster::controller::image::{BrokerInfo, Image};
@@ -11,12 +11,13 @@ use streamgauge_storage::log::Log;
 
 use super::{RecoverError, refused};
 
-/// The lost brokers may have given out producer ids that the remaining metadata does not know.
+/// How many producer ids a recovery skips. The lost brokers may have allocated ids that the
+/// remaining metadata does not record.
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
 const BATCH_RECORDS_MAX: usize = 1_000;
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
-/// The image after all records of the log, since the recovery commits them all.
+/// Replays the whole log into an image, including uncommitted records, which the recovery commits.
 pub fn image(log: &Log) -> Result<Image, RecoverError> {
     replay(log).map_err(|error| refused(format!("{}: {error}", log.directory().display())))
 }
@@ -64,8 +65,8 @@ pub fn without(image: &Image, lost: &[i32], voters: Vec<i32>) -> Vec<MetadataRec
         MetadataRecord::ProducerIds { next_producer_id },
     ];
     for known in lost.iter().filter_map(|id| image.broker(*id)) {
-        // The broker's id now belongs to a directory that nobody has. So the broker is refused if
-        // its disk turns up again.
+        // Register a random directory id for the broker, so that it is refused if it returns with
+        // its old disk.
         records.push(MetadataRecord::Broker(BrokerInfo {
             directory_id: replacement(streamgauge_process::ids::new_id(), image.quorum_epoch() + 1),
             ..known.clone()

@@ -1,9 +1,9 @@
-//! Restores a cluster that has lost a majority for good, from the data directories that are left.
-//! No broker runs meanwhile. docs/operations/recovery.md is the guide.
+//! Recovers a cluster that has permanently lost a majority, from the remaining data directories.
+//! All brokers must be stopped. docs/operations/recovery.md is the guide.
 //!
-//! In each group that had a lost member, the copy that has come furthest becomes the only voter
+//! In each Raft group that has lost a member, the most up-to-date copy becomes the only voter
 //! ([`group`]). The metadata then assigns the partition to the remaining brokers, and the running
-//! cluster adds the other copies again as in any move.
+//! cluster adds the other copies again as in any reassignment.
 //!
 //! The metadata is written last. So a run that was interrupted can be repeated.
 
@@ -43,12 +43,12 @@ fn refused(reason: impl ToString) -> RecoverError {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Only opens the logs, as the start of a broker does.
+    /// A dry run, which only opens the logs, as a broker does at startup.
     List,
     Execute,
 }
 
-/// The fate of a partition that had a replica on a lost broker.
+/// The outcome of the recovery for a partition that had a replica on a lost broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     Restored {
@@ -59,11 +59,12 @@ pub enum Fate {
     },
     /// No copy is left, and the partition begins again at offset 0.
     Emptied,
-    /// All remaining copies are damaged or unfinished. They stay as they are.
+    /// All remaining copies are corrupt or had not caught up. They are left unchanged.
     Unusable,
 }
 
-/// Returns the name and the fate of each partition concerned, the metadata's first.
+/// Runs the recovery. Returns the name and the outcome of each affected partition, starting with
+/// the metadata partition.
 pub fn run(
     directories: &[PathBuf],
     lost: &[i32],
@@ -87,7 +88,8 @@ pub fn run(
             let fate = group.fate(&voter_ids(replicas, topic.witness(index)));
             if mode == Mode::Execute && fate != Fate::Unusable {
                 if fate == Fate::Emptied {
-                    // The controller alone is certain to know of the topic when it starts.
+                    // Use the controller, the only broker that is sure to have the topic's metadata
+                    // at startup.
                     group.create_on(&survivors, controller)?;
                 }
                 records.extend(restore(&mut group, &mut survivors, topic, index)?);
@@ -116,8 +118,8 @@ pub fn run(
     Ok(fates)
 }
 
-/// Every broker must be accounted for: a forgotten one could hold newer records, and would go on
-/// with its old groups.
+/// Checks that every broker is either a survivor or listed in `lost`. An omitted broker could hold
+/// newer records, and would continue to run its old Raft groups.
 fn check_brokers(image: &Image, survivors: &[Survivor], lost: &[i32]) -> Result<(), RecoverError> {
     let is_here = |id: i32| survivors.iter().any(|survivor| survivor.id == id);
     if let Some(id) = lost.iter().find(|id| is_here(**id)) {
@@ -148,7 +150,8 @@ fn check_brokers(image: &Image, survivors: &[Survivor], lost: &[i32]) -> Result<
     Ok(())
 }
 
-/// Hands a partition to its best copy. Returns the records that assign it to the remaining brokers.
+/// Makes a partition's best copy its only voter. Returns the metadata records that assign the
+/// partition to the remaining brokers.
 fn restore(
     group: &mut Group,
     survivors: &mut [Survivor],
@@ -178,12 +181,13 @@ fn restore(
         witness: None,
         then: None,
     };
-    // Each record raises the epoch by one. The group may have reached assignments that only the
-    // lost metadata had, and heeds only a later one.
+    // Repeat the record, each time raising the assignment epoch by one, until that exceeds
+    // `reached`. The group may have reached epochs that only the lost metadata had, and accepts
+    // only a later one.
     Ok((epoch..=reached).map(|_| record.clone()).collect())
 }
 
-/// The brokers of a list that are left, and `chosen`.
+/// Returns the surviving members of `brokers`, plus `chosen`.
 fn remaining(brokers: &[i32], chosen: i32, survivors: &[Survivor]) -> Vec<i32> {
     let mut left = brokers.to_vec();
     left.retain(|id| survivors.iter().any(|survivor| survivor.id == *id));

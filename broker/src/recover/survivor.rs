@@ -1,4 +1,4 @@
-//! The data directory of a broker that is left.
+//! The data directory of a surviving broker.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,9 +21,9 @@ pub struct Survivor {
     pub id: i32,
     pub directory_id: Option<Uuid>,
     cluster_id: String,
-    /// By shard; never empty.
+    /// The saved Raft states, indexed by shard. Never empty.
     states: Vec<HardStates>,
-    /// By shard.
+    /// For each shard, the journalled appends that could not be written back to their logs.
     pub unrestored: Vec<journal::Unrestored>,
     lock: DirectoryLock,
 }
@@ -79,13 +79,13 @@ impl Survivor {
         self.states[key.shard(self.states.len())].get(group_key(key))
     }
 
-    /// The promises that this broker has made as a partition's witness, if it ever was that.
+    /// This broker's saved state as the partition's witness, or the default if it never was one.
     pub fn testimony(&self, key: PartitionKey) -> Testimony {
         let states = &self.states[key.shard(self.states.len())];
         Testimony::from_saved(states.get(Testimony::key(group_key(key))))
     }
 
-    /// The state is durable after [`Self::sync`].
+    /// Writes a partition's Raft state, which is durable only after [`Self::sync`].
     pub fn save(&mut self, key: PartitionKey, state: SavedState) -> Result<(), RecoverError> {
         let shard = key.shard(self.states.len());
         Ok(self.states[shard].put(group_key(key), state)?)

@@ -1,5 +1,5 @@
-//! Keeps the remote records of a topic if the metadata has lost the change that tiered it. Its
-//! leaders would take it for switched off, and delete the objects.
+//! Keeps a topic's remote records if the config change that enabled tiering was lost with the
+//! metadata. Otherwise its leaders would treat tiering as disabled, and delete the objects.
 
 use streamgauge_cluster::cluster::tiered_topics::{TIERING_KEPT, keep_tiering};
 use streamgauge_cluster::controller::image::{Image, Topic};
@@ -11,7 +11,7 @@ use streamgauge_storage::log::remote::Phase;
 
 use super::survivor::Survivor;
 
-/// The records that tier such topics again.
+/// Returns the records that re-enable tiering for topics that a surviving replica still has tiered.
 pub fn keep(image: &Image, survivors: &[Survivor]) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for topic in image.topics() {
@@ -27,7 +27,7 @@ pub fn keep(image: &Image, survivors: &[Survivor]) -> Vec<MetadataRecord> {
 fn is_tiered_on(survivor: &Survivor, topic: &Topic) -> bool {
     (0..topic.partitions.len()).any(|index| {
         let path = survivor.path(&format!("{}-{index}", topic.name));
-        // A damaged replica is replaced, whatever it knows.
+        // Ignore an unreadable state, since a corrupt replica is replaced anyway.
         let remote = Log::saved_remote(&RealDisk, &path).ok().flatten();
         remote.is_some_and(|it| it.phase == Phase::Active)
             && Log::topic_id(&RealDisk, &path).ok().flatten() == Some(to_base64(topic.topic_id))

@@ -1,8 +1,9 @@
 //! What the leader of a tiered or backed-up partition does: it uploads, applies retention,
 //! publishes the manifest, and cleans up.
 //!
-//! An object is in the store before the entry that names it is proposed. Every step starts from the
-//! committed state, so after a failure at any point, this leader or another simply takes it again.
+//! An object is uploaded before the Raft entry that refers to it is proposed. Every step starts
+//! from the committed state, so after a failure at any point, this leader or another repeats the
+//! step.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,18 +33,18 @@ use crate::retention::Retention;
 use crate::throttle::{Throttle, Turn};
 use crate::tree;
 
-/// Each upload has its object in memory.
+/// The limit on concurrent uploads, each of which holds its object in memory.
 const UPLOADS_MAX: usize = 4;
-/// After this wait for the throttle, an archiver attends to retention and to new settings.
+/// The longest wait for the upload throttle, so that retention and new settings are still applied.
 const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(30);
 const SWEEPS_MAX: usize = 2;
 const SWEEP_INTERVAL_MS: i64 = 24 * 3_600_000;
 const SWEEP_BACKOFF: Backoff =
     Backoff::new(Duration::from_secs(1), Duration::from_secs(3600)).retrying_at_once();
-/// Further cleanups are left to a sweep.
+/// The limit on queued cleanups. The objects of any further ones are left for a sweep to delete.
 const CLEANUPS_MAX: usize = 64;
 
-/// What the archivers of a broker share.
+/// State shared by all archivers of a broker.
 pub struct Shared {
     pub access: Access,
     pub reader: Arc<Reader>,
@@ -51,7 +52,7 @@ pub struct Shared {
     pub throttle: Throttle,
     pub uploads: Semaphore,
     pub reaches: Reaches,
-    /// On the controller: the topics of the image in the store.
+    /// On the controller: the ids of the topics in the last metadata image that was uploaded.
     pub published_topics: watch::Sender<BTreeSet<Uuid>>,
     sweeps: Semaphore,
 }
@@ -71,7 +72,7 @@ impl Shared {
     }
 }
 
-/// What an archiver knows beside its topic's settings.
+/// An archiver's parameters other than its topic's config.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
     pub epoch: Epoch,
@@ -85,11 +86,11 @@ pub struct Archiver<R> {
     pub replica: R,
     settings: Settings,
     publisher: Publisher,
-    /// Each with the time at which it is due.
+    /// The queued cleanups, each with the time at which it is due.
     cleanups: VecDeque<(i64, Cleanup)>,
     next_sweep_ms: i64,
     sweep_backoff: Backoff,
-    /// The store may have objects that only a sweep can find.
+    /// True if the store may have unreferenced objects, which only a sweep can find.
     has_orphans: bool,
     /// Why the last cleanup has failed.
     cleanup_failure: Option<String>,
@@ -118,8 +119,8 @@ impl<R: Replica + Sync> Archiver<R> {
         }
     }
 
-    /// Uploads at most one object. Retention, upload and cleanup do not wait for each other's
-    /// success.
+    /// Applies retention, uploads at most one object, and cleans up. If one of these fails, the
+    /// others still run.
     pub async fn step(&mut self, now_ms: i64) -> Step {
         let mut outcomes = match self.change_phase(now_ms).await {
             Some(is_committed) => vec![Ok(is_committed)],
@@ -134,7 +135,8 @@ impl<R: Replica + Sync> Archiver<R> {
         }
     }
 
-    /// Begins or ends tiering or a backup. `None` if the phase goes on.
+    /// Begins or ends tiering or a backup. Returns whether the change was committed, or `None` if
+    /// the phase stays the same.
     async fn change_phase(&mut self, now_ms: i64) -> Option<bool> {
         let old = self.replica.log().remote().unwrap_or_else(|| {
             Arc::new(RemoteLog {
@@ -144,7 +146,8 @@ impl<R: Replica + Sync> Archiver<R> {
         });
         let phase = phases::next_phase(&old, self.wanted())?;
         if matches!(phase, Phase::Deleting | Phase::Off) {
-            // Outdated metadata could be from before the phase began.
+            // Confirm with a refreshed config, since stale metadata could predate the current
+            // phase.
             let is_refreshed = self.replica.refresh_config().await;
             if !is_refreshed || phases::next_phase(&old, self.wanted()) != Some(phase) {
                 return None;
@@ -168,7 +171,7 @@ impl<R: Replica + Sync> Archiver<R> {
         }
     }
 
-    /// The objects of the phase before are left to a sweep.
+    /// Commits the first state of `phase`. A later sweep deletes the previous phase's objects.
     async fn begin(&mut self, old: Arc<RemoteLog>, phase: Phase, now_ms: i64) -> bool {
         let start = self.replica.log().log_start_offset();
         let next = phases::begin(
@@ -203,7 +206,7 @@ impl<R: Replica + Sync> Archiver<R> {
         if remote.phase == Phase::Backup {
             remote.start_offset = remote.start_offset.max(log.log_start_offset());
         } else if config.tiering.is_copy_disabled {
-            // Deletions would wait for an upload that never comes.
+            // Clear `complete_at`: uploads are disabled, so deletions would wait for it for ever.
             remote.complete_at = 0;
         }
         let local_max_timestamp = match config.ages_by_newest_record {
@@ -223,7 +226,8 @@ impl<R: Replica + Sync> Archiver<R> {
         if next == *old {
             return Ok(false);
         }
-        // A copy of this cluster may need the objects.
+        // Recheck the store's manifests before deleting, since a copy of this cluster may need the
+        // objects.
         self.publisher.forget();
         let position = next.start_position;
         let is_committed = self.commit(&old, next, now_ms).await;
@@ -236,7 +240,8 @@ impl<R: Replica + Sync> Archiver<R> {
 
     async fn upload(&mut self, now_ms: i64) -> Result<bool, String> {
         let (log, config) = (self.replica.log().clone(), self.replica.config());
-        // In this order, a local start that the state has allowed cannot seem to lie after its end.
+        // Read the local start before the remote state. Otherwise local retention under a newer
+        // state could move the start past the end of the state read here.
         let local_start = log.log_start_offset();
         let Some(remote) = log.remote().filter(|it| it.is_live()) else {
             return Ok(false);
@@ -257,7 +262,8 @@ impl<R: Replica + Sync> Archiver<R> {
         };
         let (mut next, offsets) = (RemoteLog::clone(&remote), remote.end_offset..end);
         if config.cleanup_policy.compact && remote.reach() < remote.complete_at {
-            // Compaction may have removed a key's record for one that came after the backup began.
+            // Raise `complete_at`, since compaction may have dropped a key's record in favour of
+            // one that was appended after the backup began.
             next.complete_at = remote.complete_at.max(settled);
         }
         let shared = Arc::clone(&self.shared);
@@ -274,7 +280,8 @@ impl<R: Replica + Sync> Archiver<R> {
             Err(error) => return Err(error.to_string()),
         };
         turn.charge(object.batch_bytes + object.index_bytes);
-        // Nothing waits for a small object, so it is replaced until it has the size of a block.
+        // A small object that neither local retention nor compaction needs becomes the tail, which
+        // later uploads replace until it has the size of a block.
         let is_tail = settled <= remote.end_offset
             && phases::may_be_tail(&remote)
             && object.end_offset == end
@@ -285,7 +292,8 @@ impl<R: Replica + Sync> Archiver<R> {
         let had_orphans = std::mem::replace(&mut self.has_orphans, true);
         self.put(object, is_tail, &mut next, now_ms).await?;
         drop(permit);
-        // The object may have gone into an empty mount point, if the store has left meanwhile.
+        // Check the fence again: if the store was unmounted meanwhile, the object went into the
+        // empty mount point.
         self.fence(&shared).confirm().await?;
         self.has_orphans = false;
         let is_committed = self.commit(&remote, next, now_ms).await;
@@ -296,7 +304,8 @@ impl<R: Replica + Sync> Archiver<R> {
         Ok(is_committed)
     }
 
-    /// A backlog of records must not hold up the backups of committed offsets and schemas.
+    /// Waits for the upload throttle, or returns `None` on timeout. Always-backed-up topics, such
+    /// as committed offsets and schemas, bypass it so that a backlog of records cannot delay them.
     async fn await_turn<'a>(&self, shared: &'a Shared) -> Option<Turn<'a>> {
         if self.settings.is_always_backed_up {
             return Some(Turn::default());
@@ -305,8 +314,9 @@ impl<R: Replica + Sync> Archiver<R> {
         timeout(THROTTLE_WAIT_MAX, turn).await.ok()
     }
 
-    /// DeleteRecords or retention has removed the records up to `start` before their upload. The
-    /// remote start moves too, since readers would skip a gap without an error.
+    /// Advances the remote log to `start`, after DeleteRecords or retention has removed records
+    /// before their upload. The remote start moves too, since readers would skip a gap without an
+    /// error.
     async fn skip_to(&mut self, remote: &Arc<RemoteLog>, start: i64, now_ms: i64) -> bool {
         let mut next = RemoteLog::clone(remote);
         (next.start_offset, next.end_offset) = (next.start_offset.max(start), start);
@@ -365,8 +375,9 @@ impl<R: Replica + Sync> Archiver<R> {
         Ok(())
     }
 
-    /// Readers on other replicas may still use an earlier state, so a cleanup waits. After a
-    /// failure it does not, since only its success ends the alert.
+    /// Queues a cleanup with a delay, since readers on other replicas may still use an earlier
+    /// state. A sweep after a failed cleanup is due at once, since only its success resolves the
+    /// alert.
     fn schedule(&mut self, cleanup: Cleanup, now_ms: i64) {
         if !cleanup.is_sweep() && self.cleanups.len() >= CLEANUPS_MAX {
             self.has_orphans = true;
@@ -380,7 +391,8 @@ impl<R: Replica + Sync> Archiver<R> {
         self.cleanups.push_back((due_ms, cleanup));
     }
 
-    /// Nothing is deleted while the newest manifest in the store may name it.
+    /// Publishes the manifest, and then runs the cleanups that are due. Nothing is deleted while
+    /// the newest manifest in the store may refer to it.
     async fn publish_and_clean_up(&mut self, now_ms: i64) -> Result<bool, String> {
         let Some(remote) = self.replica.log().remote() else {
             return Ok(false);
@@ -390,7 +402,8 @@ impl<R: Replica + Sync> Archiver<R> {
         let fence = self.fence(&shared);
         let sweep = self.cleanups.iter().find(|(_, it)| it.is_sweep());
         match sweep.map(|(at_ms, _)| *at_ms) {
-            // The sweep would take the objects of a copy of this cluster for orphans.
+            // Recheck the manifests before a sweep, or it could delete the objects of a copy of
+            // this cluster as orphans.
             Some(at_ms) if at_ms <= now_ms => self.publisher.forget(),
             None if now_ms >= self.next_sweep_ms && remote.is_live() => {
                 self.next_sweep_ms = now_ms.saturating_add(SWEEP_INTERVAL_MS);
@@ -417,7 +430,7 @@ impl<R: Replica + Sync> Archiver<R> {
         shared.reaches.note_published(key, 0);
         self.publisher.delete_replaced(fence, 0, now_ms).await?;
         if remote.lineage.author == UNCHECKED {
-            // The publisher has committed a later state.
+            // The publisher has committed a successor to this state, so continue in the next step.
             return Ok(true);
         }
         self.cleanups.clear();
@@ -428,7 +441,7 @@ impl<R: Replica + Sync> Archiver<R> {
         Ok(self.begin(remote, Phase::Off, now_ms).await)
     }
 
-    /// Returns whether the state has changed.
+    /// Runs the cleanups that are due. Returns whether the remote log state has changed.
     async fn clean_up(&mut self, shared: &Shared, now_ms: i64) -> bool {
         let fence = self.fence(shared);
         while let Some((_, cleanup)) = self.cleanups.pop_front_if(|(at_ms, _)| *at_ms <= now_ms) {
@@ -441,7 +454,7 @@ impl<R: Replica + Sync> Archiver<R> {
             let failure = match cleanup.run(folder, fence, &shared.reader).await {
                 Ok(missing) if is_replaceable(state, &missing) => {
                     self.cleanup_failure = None;
-                    // Further cleanups must wait for the next manifest.
+                    // Stop here, since further cleanups must wait for the next manifest.
                     return self.upload_again(state, now_ms).await;
                 }
                 Ok(missing) => missing.first().map(|extent| {
@@ -466,7 +479,8 @@ impl<R: Replica + Sync> Archiver<R> {
         false
     }
 
-    /// Forgets the backup or the tail of the state `swept`, of which objects are missing.
+    /// Resets the backup, or drops the tail, so that it is uploaded again. Called when a sweep of
+    /// the state `swept` finds objects missing.
     async fn upload_again(&mut self, swept: &RemoteLog, now_ms: i64) -> bool {
         self.next_sweep_ms = now_ms;
         let Some(remote) = self.replica.log().remote() else {
@@ -499,7 +513,7 @@ fn is_replaceable(state: &RemoteLog, missing: &[Extent]) -> bool {
     !missing.is_empty() && (state.phase == Phase::Backup || missing == state.tail.as_slice())
 }
 
-/// The search may read from the disk.
+/// The log's largest timestamp. Runs as blocking work, since the search may read from the disk.
 async fn max_timestamp(log: LogReader) -> Result<Option<i64>, String> {
     let search = blocking::run(move || log.max_timestamp(log.log_end_offset()));
     let found = search.await.map_err(|error| error.to_string())?;
@@ -507,7 +521,8 @@ async fn max_timestamp(log: LogReader) -> Result<Option<i64>, String> {
     Ok(found.map(|it| it.timestamp))
 }
 
-/// The active segment is uploaded only if local retention waits for it: if it is older than this.
+/// The cutoff time of local retention. The active segment must be uploaded for local retention only
+/// if its newest record is older than this.
 fn oldest_local_ms(config: &TopicConfig, now_ms: i64) -> i64 {
     match (config.local_retention_bytes(), config.local_retention_ms()) {
         (0, _) => i64::MAX,

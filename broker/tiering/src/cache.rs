@@ -1,7 +1,7 @@
-//! Parts of objects in memory, within a budget. The one that was not used for the longest goes.
+//! An LRU cache of byte ranges of objects, with a memory budget.
 //!
-//! A lookup never waits. It starts a download, which outlives the request that needed it, so a
-//! reader with little patience gets its records at a later attempt.
+//! A lookup never blocks. On a miss it starts a download that outlives the request, so a reader
+//! with a short timeout gets its records on a later attempt.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -17,12 +17,12 @@ use tokio::time::Instant;
 
 use crate::store::Store;
 
-/// In parts. Reads ahead take at most half of these.
+/// The limit on parts being downloaded at once. Read-ahead may use at most half of it.
 const DOWNLOADS_MAX: usize = 64;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// A failure that no reader meets again for so long is forgotten.
+/// How long a failed download is remembered, unless it fails again.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(90);
-/// What an entry takes beside its content.
+/// The memory overhead of a cache entry, in addition to its content.
 const ENTRY_BYTES: u64 = 512;
 
 /// A range of an object.
@@ -32,7 +32,7 @@ pub struct Part {
     pub bytes: Range<u64>,
 }
 
-/// What the caches and the archivers of a broker share.
+/// The store, its status and the runtime, shared by a broker's caches and archivers.
 #[derive(Clone)]
 pub struct Access {
     pub store: Arc<dyn Store>,
@@ -47,13 +47,13 @@ pub struct Cache<V> {
 }
 
 struct State<V> {
-    /// Each with the number of its last use.
+    /// The cached parts, each with the sequence number of its last use.
     ready: HashMap<Part, (V, u64)>,
     by_use: BTreeMap<u64, Part>,
     uses: u64,
     bytes: u64,
     downloads: HashMap<Part, Waiters>,
-    /// The readers whose download could not begin.
+    /// The readers that are waiting because the download limit was reached.
     queued: Waiters,
     failures: HashMap<Part, (String, Instant)>,
 }
@@ -79,9 +79,9 @@ impl<V: Clone + Send + 'static> Cache<V> {
         })
     }
 
-    /// The part, if it is here. Otherwise it is downloaded, and `decode` returns `None` if it is
-    /// damaged. After a failure, the result is that failure until a download succeeds. A lookup
-    /// without a waiter reads ahead.
+    /// Returns the part if it is cached, and otherwise starts its download. `decode` returns `None`
+    /// for corrupt content. After a failure, returns that failure until a download succeeds. A
+    /// lookup without a `waiter` counts as read-ahead.
     pub fn get(
         self: &Arc<Self>,
         part: Part,
@@ -115,8 +115,8 @@ impl<V: Clone + Send + 'static> Cache<V> {
         Err(missing)
     }
 
-    /// Begins to download those of an object's ranges that are not here, with one request for
-    /// adjacent ones. Does nothing while too many downloads are under way.
+    /// Starts downloading the given ranges of an object unless they are cached, with one request
+    /// for adjacent ranges. Does nothing while too many downloads are in progress.
     pub fn read_ahead<D>(self: &Arc<Self>, name: &str, ranges: Vec<(Range<u64>, D)>)
     where
         D: FnOnce(Bytes) -> Option<V> + Send + 'static,
@@ -210,7 +210,8 @@ impl<V: Clone> State<V> {
         Some(value.clone())
     }
 
-    /// The new entry stays even if it is larger than the budget, or its reader would never get it.
+    /// Inserts a part and evicts the least recently used ones. The new entry is kept even if it
+    /// exceeds the budget, since its reader would otherwise never get it.
     fn insert(&mut self, part: Part, value: V, bytes_max: u64) {
         let weight = |part: &Part| part.bytes.end - part.bytes.start + ENTRY_BYTES;
         self.bytes += weight(&part);

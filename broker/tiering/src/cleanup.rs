@@ -1,8 +1,8 @@
 //! Deletes the objects that are not part of a partition's log.
 //!
-//! All ways are safe with any state that was once committed, so they need no leadership: a later
-//! state adds only objects and pages with a later sequence. The manifest of that state, or of a
-//! later one, must be in the store.
+//! Every kind of cleanup is safe with any state that was ever committed, so none needs leadership:
+//! a later state adds only objects and pages with a higher sequence. The manifest of that state, or
+//! of a later one, must be in the store.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ pub enum Cleanup {
     Expired(Arc<RemoteLog>, u64),
     /// The tail of a state, after the next state has replaced it.
     Tail(Arc<RemoteLog>),
-    /// Whatever else the store lists: failed uploads, and what another leader did not get to.
+    /// All listed objects that the state does not need: failed uploads, and another leader's
+    /// leftovers.
     Sweep(Arc<RemoteLog>),
 }
 
@@ -33,7 +34,8 @@ impl Cleanup {
         matches!(self, Self::Sweep(_))
     }
 
-    /// A sweep returns the objects that the state has and the store does not.
+    /// Deletes the objects. A sweep also returns the state's extents that are missing from the
+    /// store.
     pub async fn run(
         &self,
         folder: Folder,
@@ -58,7 +60,7 @@ impl Cleanup {
     }
 }
 
-/// The objects and pages whose last byte has one of these positions.
+/// Returns the objects and pages whose last byte lies within `positions`.
 async fn ending_in(
     positions: Range<u64>,
     remote: &RemoteLog,

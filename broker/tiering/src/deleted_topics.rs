@@ -1,8 +1,8 @@
 //! Deletes the objects of deleted topics.
 //!
-//! A broker that sees a topic leave its metadata puts a marker into the topic's folder, and the
-//! controller deletes the folders that have one. A folder of an unknown topic is not enough: the
-//! cluster may have started empty, or from an older backup.
+//! When a topic disappears from a broker's metadata, the broker puts a marker into the topic's
+//! folder, and the controller deletes the folders that have one. Folders of topics that are merely
+//! unknown are kept, since the cluster may have started empty, or from an older backup.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::epochs::Fence;
 use crate::images;
 
 const SUBJECT: &str = "the search for objects of deleted topics";
-/// An upload may arrive after its topic's objects were deleted.
+/// How often the search is repeated, since an upload may complete after its topic's objects were
+/// deleted.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3_600);
 const WATCH_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// A broker remembers this many of the latest deletions.
@@ -35,7 +36,8 @@ pub async fn run(node: Arc<Node>, access: Access, interval: Duration) {
     );
 }
 
-/// Never waits for the store, so an outage hides no deletion.
+/// Records the ids of topics that disappear from the metadata. Does not access the store, so no
+/// deletion is missed during an outage.
 async fn note_deletions(node: &Node, deletions: watch::Sender<VecDeque<Uuid>>, pause: Duration) {
     let mut changes = node.controller.changes();
     let mut known = topic_ids(node);
@@ -94,17 +96,19 @@ fn topic_ids(node: &Node) -> HashSet<Uuid> {
     (node.controller).read(|image| image.topics().map(|topic| topic.topic_id).collect())
 }
 
-/// The marker has its own folder, so that a short listing finds it.
+/// The folder for a topic's deletion marker. It is separate, so that a short listing finds the
+/// marker.
 fn marker_folder(topic_id: &str) -> String {
     format!("{topic_id}/deleted")
 }
 
-/// A topic that an earlier epoch has deleted may have been restored.
+/// The name of a topic's deletion marker. It includes the epoch, since a topic that was deleted in
+/// an earlier epoch may have been restored.
 fn marker_name(fence: Fence<'_>, topic_id: &str) -> String {
     format!("{}/{}", marker_folder(topic_id), fence.epoch)
 }
 
-/// Marks the folders of those `deleted` topics that have objects.
+/// Puts a deletion marker into the folder of each topic in `deleted` that has objects.
 pub async fn mark(fence: Fence<'_>, deleted: &HashSet<Uuid>) -> Result<(), String> {
     if deleted.is_empty() {
         return Ok(());
@@ -120,13 +124,13 @@ pub async fn mark(fence: Fence<'_>, deleted: &HashSet<Uuid>) -> Result<(), Strin
     Ok(())
 }
 
-/// Returns `false`, and deletes nothing, if the folder has no marker.
+/// Deletes a topic's folder if it has this epoch's deletion marker. Returns whether it had one.
 pub async fn delete_if_marked(fence: Fence<'_>, topic_id: &str) -> Result<bool, String> {
     let markers = fence.store.list(&marker_folder(topic_id)).await?;
     if !markers.contains(&marker_name(fence, topic_id)) {
         return Ok(false);
     }
-    // The marker goes last, so that another controller can finish the deletion.
+    // Delete the marker last, so that another controller can finish an interrupted deletion.
     let mut objects = fence.store.list(topic_id).await?;
     objects.retain(|name| !markers.contains(name));
     fence.delete(objects).await?;
@@ -134,8 +138,9 @@ pub async fn delete_if_marked(fence: Fence<'_>, topic_id: &str) -> Result<bool, 
     Ok(true)
 }
 
-/// Returns `false` if this broker is not the controller any more. `reported` has the unknown
-/// folders that the log has named.
+/// Deletes the marked folders of topics that are not in the metadata, and warns once about each
+/// unmarked one, as tracked in `reported`. Returns `false` if this broker is no longer the
+/// controller.
 async fn delete_strays(
     node: &Node,
     fence: Fence<'_>,
@@ -150,12 +155,12 @@ async fn delete_strays(
     if folders.is_empty() {
         return Ok(true);
     }
-    // The image must have every topic that the listing could show.
+    // Make sure that the image is current, so that it has every live topic in the listing.
     if !images::is_current(node).await {
         return Ok(false);
     }
     keep_strays(&mut folders);
-    // A restore must not bring back a topic without its objects.
+    // Publish the image first, so that a restore cannot bring back a topic without its objects.
     if !images::publish(node, fence).await? {
         return Ok(false);
     }

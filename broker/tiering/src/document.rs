@@ -5,16 +5,16 @@
 //! content    body | crc32
 //! ```
 //!
-//! A listing gives only names, so the name has the size. The id is random.
+//! The name includes the size, since a listing returns only names. The id is random.
 
 use crate::names::random_id;
 use crate::store::Store;
 use crate::tree::verified;
 
-/// Each request must end within the store's time limit.
+/// The maximum size of one read request, so that each ends within the store's timeout.
 const PART_BYTES: u64 = 8 << 20;
 
-/// Returns the name.
+/// Uploads `body` with a checksum, and returns the name of the new object.
 pub async fn put(store: &dyn Store, prefix: &str, mut body: Vec<u8>) -> Result<String, String> {
     body.extend(crc32fast::hash(&body).to_be_bytes());
     let name = format!("{prefix}-{:016x}-{}", random_id(), body.len());
@@ -22,7 +22,7 @@ pub async fn put(store: &dyn Store, prefix: &str, mut body: Vec<u8>) -> Result<S
     Ok(name)
 }
 
-/// Returns the body.
+/// Downloads an object, verifies its checksum, and returns its body.
 pub async fn get(store: &dyn Store, name: &str) -> Result<Vec<u8>, String> {
     let bytes = name.rsplit('-').next().and_then(|it| it.parse().ok());
     let mut content = read(store, name, bytes.ok_or_else(|| damaged(name))?).await?;
@@ -31,7 +31,7 @@ pub async fn get(store: &dyn Store, name: &str) -> Result<Vec<u8>, String> {
     Ok(content)
 }
 
-/// The first bytes of any object.
+/// Reads the first `bytes` bytes of any object, in ranges of at most [`PART_BYTES`].
 pub async fn read(store: &dyn Store, name: &str, bytes: u64) -> Result<Vec<u8>, String> {
     let (mut content, mut from) = (Vec::new(), 0);
     while from < bytes {

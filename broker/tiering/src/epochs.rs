@@ -1,9 +1,10 @@
 //! Fences a cluster whose folder a restore has taken over, without clocks or conditional requests.
 //!
-//! A cluster deletes in three steps: it publishes what no longer names the objects, finds no marker
-//! of a later epoch, and deletes only what it had chosen before it looked. A restore puts its
-//! marker first, and then reads what is published. So either the cluster sees the marker, or the
-//! restore sees that the objects are gone, however long any request takes.
+//! A cluster deletes in three steps: it publishes a state that no longer refers to the objects,
+//! checks that no later epoch has a marker, and deletes only what it had selected before that
+//! check. A restore puts its marker first, and then reads the published state. So either the
+//! cluster finds the marker, or the restore reads a state without those objects, however long any
+//! request takes.
 
 use bytes::Bytes;
 use streamgauge_cluster::controller::store_claim::Epoch;
@@ -18,10 +19,10 @@ const CONFIRM_ATTEMPTS: usize = 3;
 pub enum Marker {
     /// A new cluster or a restore has taken the folder.
     Claimed,
-    /// The epoch has an image, and the manifests that it began with. A restore can take it.
+    /// The epoch has a metadata image and its initial manifests, so it can be restored from.
     Active,
     /// The store has records that the cluster lacks. Until the operator deletes this marker, the
-    /// cluster deletes nothing, and leaves what a restore would take as it is.
+    /// cluster publishes and deletes nothing, so the restorable state stays unchanged.
     Held,
 }
 
@@ -40,7 +41,7 @@ impl Markers {
         Ok(Self(names.iter().filter_map(|it| parse(it)).collect()))
     }
 
-    /// The epoch that a restore takes.
+    /// The latest active epoch, which is the one that a restore reads from.
     pub fn last_active(&self) -> Option<Epoch> {
         let active = self.0.iter().filter(|it| it.1 == Marker::Active);
         active.map(|it| it.0).max()
@@ -59,7 +60,8 @@ impl Markers {
         self.0.contains(&(epoch, marker))
     }
 
-    /// Fails unless the folder is that of `own`. Without an epoch, it must be nobody's.
+    /// Fails unless `own` is the latest epoch with a marker. If `own` is `None`, there must be no
+    /// markers.
     pub fn check(&self, own: Option<Epoch>) -> Result<(), String> {
         let Some(last) = self.0.iter().map(|it| it.0).max() else {
             return own.map_or(Ok(()), |epoch| Err(describe_emptied(epoch)));
@@ -79,7 +81,7 @@ impl Markers {
         }
     }
 
-    /// Fails if the epoch may publish nothing.
+    /// Fails if the epoch is on hold, which forbids publishing and deleting.
     pub fn check_not_held(&self, epoch: Epoch) -> Result<(), String> {
         match self.has(epoch, Marker::Held) {
             false => Ok(()),
@@ -93,7 +95,7 @@ impl Markers {
     }
 }
 
-/// The store as one epoch may use it.
+/// Access to the store on behalf of one epoch, with checks that the epoch still owns it.
 #[derive(Clone, Copy)]
 pub struct Fence<'a> {
     pub store: &'a dyn Store,
@@ -101,14 +103,14 @@ pub struct Fence<'a> {
 }
 
 impl Fence<'_> {
-    /// Fails if the epoch may not even upload.
+    /// Lists the markers, and fails unless this epoch owns the store, which even uploads require.
     pub async fn check(self) -> Result<Markers, String> {
         let markers = Markers::list(self.store).await?;
         markers.check(Some(self.epoch))?;
         Ok(markers)
     }
 
-    /// Like [`Self::check`], after an upload. A failed listing is repeated, to save the upload.
+    /// Like [`Self::check`], but retries a failed listing, so that a finished upload is not wasted.
     pub async fn confirm(self) -> Result<(), String> {
         let mut listed = Markers::list(self.store).await;
         for _ in 1..CONFIRM_ATTEMPTS {
@@ -119,14 +121,16 @@ impl Fence<'_> {
         listed?.check(Some(self.epoch))
     }
 
-    /// False until the controller has published the epoch's first image.
+    /// Whether the controller has published the epoch's first image. Fails if the epoch is fenced
+    /// or on hold.
     pub async fn may_publish(self) -> Result<bool, String> {
         let markers = self.check().await?;
         markers.check_not_held(self.epoch)?;
         Ok(markers.has(self.epoch, Marker::Active))
     }
 
-    /// The only way to delete. Nothing that is published may name these objects.
+    /// Deletes objects after checking the fence. All deletions must use this. No published manifest
+    /// or image may refer to the objects.
     pub async fn delete(self, names: Vec<String>) -> Result<(), String> {
         if names.is_empty() {
             return Ok(());

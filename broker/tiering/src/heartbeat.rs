@@ -1,7 +1,7 @@
-//! Each broker keeps a heartbeat in the store. It shows a restore that the cluster runs, and shows
-//! a broker on a copied data directory that the original does. It also has what the metadata and
-//! the manifests lack: the broker's static retention settings, and the records that await their
-//! upload.
+//! Each broker keeps a heartbeat object in the store. From it, a restore detects that the cluster
+//! is still running, and a broker on a copied data directory detects that the original is. It also
+//! holds what the metadata and the manifests lack: the broker's static retention settings, and the
+//! end offsets of partitions that await an upload.
 //!
 //! ```text
 //! name    heartbeats/EPOCH/DIRECTORY-ID/SESSION-SEQUENCE-ID-BYTES
@@ -43,7 +43,8 @@ pub const RETENTION_CONFIGS: [&str; 5] = [
 const SUBJECT: &str = "the broker's heartbeat";
 const INTERVAL_MIN: Duration = Duration::from_millis(250);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// The time for the requests of two heartbeats, beside half an interval.
+/// Extra time, on top of half an interval, that [`is_alive`] allows for the requests of two
+/// heartbeats.
 const SLACK: Duration = Duration::from_secs(2);
 const READ_ATTEMPTS: usize = 5;
 
@@ -54,7 +55,8 @@ pub struct Heartbeat {
     interval_ms: u64,
     /// The broker's static settings for [`RETENTION_CONFIGS`].
     pub settings: ConfigMap,
-    /// The stable offsets of the partitions that are ahead of the store, by their folders.
+    /// The last stable offset of each partition that has records left to upload, keyed by its
+    /// folder.
     pub unsaved_ends: BTreeMap<String, i64>,
 }
 
@@ -62,8 +64,8 @@ pub fn folder_of(epoch: Epoch) -> String {
     format!("heartbeats/{epoch}")
 }
 
-/// The heartbeats below a folder. A running broker may replace its own meanwhile. One that
-/// cannot be read belongs to no broker, and has the longest interval.
+/// Reads the heartbeats in a folder, with retries, since a running broker may replace its own
+/// meanwhile. An unreadable one is returned with no directory id and the longest interval.
 pub async fn read(store: &dyn Store, folder: &str) -> Result<Vec<Heartbeat>, String> {
     let mut attempts = 1..READ_ATTEMPTS;
     'listing: loop {
@@ -82,7 +84,7 @@ pub async fn read(store: &dyn Store, folder: &str) -> Result<Vec<Heartbeat>, Str
     }
 }
 
-/// Watches a folder for as long as its brokers would need for two heartbeats.
+/// Whether a broker is still sending heartbeats to `folder`. Polls for long enough to observe two.
 pub async fn is_alive(
     store: &dyn Store,
     folder: &str,
@@ -113,7 +115,8 @@ pub async fn is_alive(
 struct Sessions(BTreeMap<String, u64>);
 
 impl Sessions {
-    /// Takes a listing, and returns whether a session has run since it was first seen.
+    /// Processes a listing. Returns whether any session's sequence has risen by at least two since
+    /// it was first seen, which proves that the session is running.
     fn any_advances(&mut self, names: &[String]) -> bool {
         let mut beats = Vec::from_iter(names.iter().filter_map(|name| parse(name)));
         // The highest sequence of a session comes first.
@@ -130,7 +133,8 @@ fn parse(name: &str) -> Option<(&str, u64)> {
     Some((parts.next()?, parts.next()?.parse().ok()?))
 }
 
-/// Opens the gate unless this broker is a copy of another one, and then sends heartbeats.
+/// Allows writes to the store through `gate`, and sends heartbeats. Closes the gate instead if this
+/// broker's data directory is a copy of another's.
 pub async fn run(node: &Node, store: &dyn Store, gate: &watch::Sender<Gate>) {
     let interval = node
         .config
@@ -143,7 +147,7 @@ pub async fn run(node: &Node, store: &dyn Store, gate: &watch::Sender<Gate>) {
         if let Some(epoch) = images::epoch_of(node) {
             break epoch;
         }
-        // The cluster has no objects yet, and must write to claim its folder.
+        // Open the gate: the cluster has no objects yet, and must write to claim its folder.
         gate.send_replace(Gate::Open);
         if changes.changed().await.is_err() {
             return;
@@ -228,13 +232,15 @@ struct Sender<'a> {
     own: Heartbeat,
     session: String,
     sequence: u64,
-    /// The heartbeats of earlier sessions. `None` until those are known to have ended.
+    /// The names of earlier sessions' heartbeats. `None` until those sessions are known to have
+    /// ended.
     earlier: Option<Vec<String>>,
     others: Sessions,
 }
 
 impl Sender<'_> {
-    /// Sends a heartbeat, or names the original of which this broker is a copy.
+    /// Sends one heartbeat. If this broker is a copy of another, returns a description of the
+    /// original.
     async fn step(&mut self, gate: &watch::Sender<Gate>) -> Result<Option<String>, String> {
         const RUNNING: &str = "that of a running broker";
         let (store, folder) = (self.fence.store, &self.folder);
@@ -260,7 +266,8 @@ impl Sender<'_> {
         let is_own = |name: &String| parse(name).is_some_and(|it| it.0 == self.session);
         let (mut outdated, others): (Vec<_>, Vec<_>) =
             store.list(folder).await?.into_iter().partition(is_own);
-        // Two copies that start at the same time have both passed the first check.
+        // Check again for other sessions, since two copies that start together both pass the first
+        // check.
         if self.others.any_advances(&others) {
             return Ok(Some(RUNNING.to_owned()));
         }
@@ -273,8 +280,8 @@ impl Sender<'_> {
         store.delete(outdated).await.map(|()| None)
     }
 
-    /// Like [`is_alive`]. Meanwhile, heartbeats in a folder that only restores watch show that this
-    /// broker runs.
+    /// Runs [`is_alive`] on this broker's folder. Meanwhile it writes heartbeats to a `starting-`
+    /// folder, from which a restore detects that this broker is running.
     async fn watch(&self, known: &[Heartbeat]) -> Result<bool, String> {
         let (store, session) = (self.fence.store, format!("{:016x}", random_id()));
         let folder = format!(
@@ -306,7 +313,8 @@ impl Sender<'_> {
         .await
     }
 
-    /// An original on this machine also counts while it is stopped.
+    /// Whether `other` names a different data directory on this machine with the same directory id.
+    /// This detects an original even while it is stopped.
     async fn is_copy_of(&self, other: &Heartbeat) -> bool {
         let (own, id) = (
             PathBuf::from(&self.own.directory),

@@ -33,12 +33,13 @@ const MARKED_BASE: u64 = 1;
 /// The state of this broker's uploads as the controller.
 #[derive(Default)]
 struct Published {
-    /// The offset of its last image.
+    /// The metadata log offset of the last image that it uploaded.
     offset: Option<i64>,
     replaced: Replaced,
 }
 
-/// `topics` gets those of each image that is in the store.
+/// Keeps the metadata image in the store current while this broker is the controller. Sends the
+/// topic ids of each uploaded image to `topics`.
 pub async fn run(
     node: Arc<Node>,
     access: Access,
@@ -70,8 +71,9 @@ pub fn delete_delay_ms(node: &Node) -> i64 {
     })
 }
 
-/// `None` until the store has had a marker of the cluster's epoch. From then on, a store without
-/// one is not the cluster's store. A restore puts its marker before any broker serves.
+/// The cluster's epoch, or `None` until its marker has been put into the store. From then on, a
+/// store without the marker is not the cluster's store. A restore puts its marker before any broker
+/// serves.
 pub fn epoch_of(node: &Node) -> Option<Epoch> {
     node.controller.read(|image| {
         let claim = image.store_claim();
@@ -80,7 +82,8 @@ pub fn epoch_of(node: &Node) -> Option<Epoch> {
     })
 }
 
-/// Commits an epoch, puts its marker, and commits that it is there. Each step can be repeated.
+/// Commits a new epoch, puts its marker, and commits that the marker exists. Each step is
+/// idempotent.
 async fn begin_epoch(node: &Node, store: &dyn Store) -> Result<(), String> {
     let claimed = || node.controller.read(|image| image.store_claim().epoch);
     if claimed().is_none() {
@@ -119,7 +122,7 @@ async fn maintain(
     } else if !is_there || published.replaced.is_empty() {
         return Ok(());
     }
-    // This takes the files of the restore too.
+    // Delete the replaced images, and the files left by a restore, once their delay has passed.
     let mut listed = store.list(FOLDER).await?;
     let newest = (epoch, newest_of(&listed, epoch).map(|it| it.0));
     listed.retain(|name| parse(name).is_some_and(|it| it < newest));
@@ -136,7 +139,7 @@ pub async fn claim(node: &Node, epoch: Epoch) -> bool {
     change_claim(node, move |claim| claim.epoch = claim.epoch.or(Some(epoch))).await
 }
 
-/// Returns false if this broker is not the controller.
+/// Applies `change` to the store claim and commits it. Returns false if this is not the controller.
 pub async fn change_claim(
     node: &Node,
     change: impl FnOnce(&mut StoreClaim) + Send + 'static,
@@ -151,9 +154,9 @@ pub async fn change_claim(
     node.controller.write(decide).await.is_ok()
 }
 
-/// Returns whether a restore takes the image as it is at this call, or a later one.
+/// Uploads the current metadata image. Returns whether a restore would now get it or a later one.
 pub async fn publish(node: &Node, fence: Fence<'_>) -> Result<bool, String> {
-    // A decision sees the image only between two batches of records.
+    // Read the image in a controller write, which runs only between two batches of records.
     let controller = node.controller.clone();
     let look = move |image: &Image| {
         let number = number_of(image, controller.applied_offset());
@@ -180,8 +183,9 @@ pub async fn publish(node: &Node, fence: Fence<'_>) -> Result<bool, String> {
     Ok(true)
 }
 
-/// The store has a later image. Unless it is that of a later controller, the metadata log has gone
-/// back: the store is put on hold, and the numbers of images continue after that one.
+/// Handles a store whose newest image, number `later`, is ahead of ours. Unless a later controller
+/// wrote it, the metadata log was rolled back, so this puts the store on hold and continues the
+/// image numbers after `later`.
 async fn overtake(node: &Node, fence: Fence<'_>, later: u64) -> Result<(), String> {
     if !is_current(node).await {
         return Ok(());
@@ -198,10 +202,10 @@ async fn overtake(node: &Node, fence: Fence<'_>, later: u64) -> Result<(), Strin
     Ok(())
 }
 
-/// Whether the image here has all that any controller had done before this call. A deposed
-/// controller may lack the newest records.
+/// Whether the local image includes everything that any controller committed before this call. A
+/// deposed controller may lack the newest records.
 pub async fn is_current(node: &Node) -> bool {
-    // This entry changes nothing, and only the leader can commit it.
+    // Prove leadership by committing a no-op entry.
     let log = node.controller.log();
     if log.delete_records(0).await.is_err() {
         return false;
@@ -211,7 +215,7 @@ pub async fn is_current(node: &Node) -> bool {
     node.controller.applied_offset() >= high_watermark
 }
 
-/// The last image of an epoch.
+/// Downloads and decodes the newest metadata image of an epoch.
 pub async fn load(store: &dyn Store, epoch: Epoch) -> Result<Image, String> {
     let folder = folder_of(epoch);
     let listed = store.list(&folder).await?;
@@ -221,7 +225,7 @@ pub async fn load(store: &dyn Store, epoch: Epoch) -> Result<Image, String> {
     decode(&body).map_err(|reason| format!("object {name} cannot be read: {reason}"))
 }
 
-/// Has the images of an epoch, and the files of its restore.
+/// The folder that holds an epoch's images and the files of its restore.
 pub fn folder_of(epoch: Epoch) -> String {
     format!("{FOLDER}/{epoch}")
 }

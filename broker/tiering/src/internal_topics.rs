@@ -19,11 +19,11 @@ use streamgauge_replica::topics::{
 use streamgauge_share::restored_state;
 use uuid::Uuid;
 
-/// Takes a key and its last value, and returns the value to restore; `None` drops the key. The log
-/// then has only these records, in their old order. Every replica must get the same result.
+/// Maps a key and its last value to the value to restore, or to `None` to drop the key. The
+/// restored log has only these records, in their old order. Every replica must get the same result.
 pub type Rewrite = fn(&[u8], Bytes, &Restored) -> Option<Bytes>;
 
-/// A topic without a [`Rewrite`] is restored as it was.
+/// The topics that are always backed up. One without a [`Rewrite`] is restored unchanged.
 const TOPICS: &[(&str, Option<Rewrite>)] = &[
     (ALERT_STATE_TOPIC, Some(rewrite_alert_state)),
     (GROUP_METADATA_TOPIC, Some(rewrite_group)),
@@ -31,10 +31,10 @@ const TOPICS: &[(&str, Option<Rewrite>)] = &[
     (SHARE_STATE_TOPIC, Some(rewrite_share_state)),
 ];
 
-/// The cluster as a restore brings it back.
+/// The state of the cluster after a restore.
 pub struct Restored {
     pub image: Image,
-    /// Of the partitions that are not empty.
+    /// The end offset of each partition that is not empty.
     pub end_offsets: BTreeMap<PartitionKey, i64>,
     /// The partitions that have lost all records, and begin at their end offsets.
     pub emptied: BTreeSet<PartitionKey>,
@@ -43,7 +43,7 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// `None` if there is no such partition.
+    /// A partition's end offset after the restore, or `None` if there is no such partition.
     pub fn end_offset(&self, topic_id: Uuid, index: i32) -> Option<i64> {
         let topic = self.image.topic_by_id(topic_id)?;
         topic.partitions.get(usize::try_from(index).ok()?)?;
@@ -56,14 +56,16 @@ pub fn is_always_backed_up(topic: &str) -> bool {
     TOPICS.iter().any(|it| it.0 == topic)
 }
 
-/// A user's topic from a release that had not reserved its name is restored as it was.
+/// The rewrite for an internal topic, if any. A user's topic of the same name, from a release that
+/// had not reserved it, has none.
 pub fn rewrite_of(topic: &str, topic_id: Uuid) -> Option<Rewrite> {
     let rewrite = TOPICS.iter().find(|it| it.0 == topic)?.1;
     rewrite.filter(|_| is_internal_topic(topic, topic_id))
 }
 
-/// A group past the end of its partition would skip new records, and so would a member of the lost
-/// cluster that commits. Times count from the restore, so that the outage expires no offsets.
+/// Clamps committed offsets to the restored log ends, and removes group members. An offset past the
+/// end would skip new records, as would a commit by a member of the lost cluster. Timestamps are
+/// set to the restore time, so that the outage expires no offsets.
 fn rewrite_group(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
     let Ok(Some(mut record)) = CoordinatorRecord::decode(key, Some(&value[..])) else {
         return rewrite_share_group(key, value, restored);
@@ -90,7 +92,8 @@ fn rewrite_group(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes>
             group.generation = group.generation.saturating_add(1);
             group.current_state_timestamp_ms = restored.now_ms;
         }
-        // Such a group keeps its offsets, and gets its protocol again with its first member.
+        // Drop consumer protocol state. The group keeps its offsets, and its first member sets the
+        // protocol again.
         CoordinatorRecord::Consumer { .. } => return None,
         _ => return Some(value),
     }
@@ -110,9 +113,10 @@ fn rewrite_share_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<
     restored_state(key, value, |it| restored.end_offset(it.topic_id, it.index))
 }
 
-/// See `records.rs` in `broker/alerting` for the format. Rules that come back without their state
-/// have neither a producer id nor versions, and would never resolve their alerts. Built-in alerts
-/// have the nil topic id, and posted ones the greatest.
+/// Clamps the read positions in the alert state, and drops the alerts of rules that are restored
+/// without their state, which would never resolve them. Such rules have neither a producer id nor
+/// versions. Built-in alerts (nil topic id) and posted ones (maximum id) are kept. See `records.rs`
+/// in `broker/alerting` for the format.
 fn rewrite_alert_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
     let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
     let id_of = |id: &Value| from_base64(id.as_str()?);
@@ -143,7 +147,7 @@ pub fn is_checkpoint(batch: &Bytes) -> Result<bool, Box<dyn Error + Send + Sync>
     Ok(key.is_some_and(|it| it == b"checkpoint" || it.starts_with(b"chunk")))
 }
 
-/// `None` unless the record is a committed offset.
+/// Describes a committed offset for the operator. Returns `None` for any other record.
 pub fn describe_commit(key: &[u8], value: &[u8]) -> Option<String> {
     match CoordinatorRecord::decode(key, Some(value)).ok()?? {
         CoordinatorRecord::OffsetCommit { key, value } => Some(format!(

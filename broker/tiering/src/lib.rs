@@ -1,10 +1,10 @@
 //! Tiered storage (KIP-405): the leader of a partition copies its records to an object store, so
 //! that all replicas can remove them from their disks.
 //!
-//! The partition's Raft log says what is in the store, as a
+//! The partition's Raft log records what is in the store, as a
 //! [`RemoteLog`](streamgauge_storage::log::remote::RemoteLog). The store has a copy of that state
-//! and of the metadata, from which only a [`restore`] reads. docs/internals/tiered-storage.md gives
-//! the reasons.
+//! and of the metadata, which only a [`restore`] reads. docs/internals/tiered-storage.md gives the
+//! reasons.
 
 mod supervisor;
 

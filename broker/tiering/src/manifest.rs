@@ -14,19 +14,20 @@ use crate::store::Store;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// That of the leader that has published it, and so at least that of every batch.
+    /// The epoch of the leader that published the manifest. No batch has a higher leader epoch.
     pub leader_epoch: i32,
     pub remote: RemoteLog,
 }
 
-/// Orders the states of a partition. DeleteRecords moves the start within one sequence.
+/// The sort key of a partition's states. It includes the start offset, which DeleteRecords moves
+/// without a new sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
     pub sequence: u64,
     start_offset: i64,
 }
 
-/// What a manifest's name says. The newest is the greatest.
+/// The fields parsed from a manifest's name. The newest manifest sorts last.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Listed {
     pub epoch: Epoch,
@@ -66,7 +67,7 @@ impl Manifest {
         Self::decode(&body).ok_or_else(|| document::damaged(name))
     }
 
-    /// Returns the name.
+    /// Uploads the manifest, and returns the name of its object.
     pub async fn put(
         &self,
         store: &dyn Store,
@@ -75,14 +76,14 @@ impl Manifest {
     ) -> Result<String, String> {
         let (remote, folder) = (&self.remote, folder_of(key));
         let (sequence, author) = (remote.lineage.sequence, remote.lineage.author);
-        // The end is for the operator.
+        // The end offset is in the name only as information for the operator.
         let (start, end) = (remote.start_offset, remote.reach());
         let prefix = format!("{folder}/{epoch}/{sequence:020}-{start}-{end}-{author:016x}");
         document::put(store, &prefix, self.encode()).await
     }
 }
 
-/// The manifests of all epochs.
+/// Lists a partition's manifests from all epochs.
 pub async fn list(store: &dyn Store, key: PartitionKey) -> Result<Vec<Listed>, String> {
     let names = store.list(&folder_of(key)).await?;
     Ok(names.into_iter().filter_map(parse).collect())

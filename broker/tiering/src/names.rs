@@ -13,7 +13,7 @@
 //! epochs/EPOCH.claimed, .active, .held
 //! ```
 //!
-//! The ids are random, so no name gets a second content, and a deposed leader overwrites nothing.
+//! The ids are random, so no name is ever reused, and a deposed leader overwrites nothing.
 
 use streamgauge_process::ids::to_base64;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -67,7 +67,7 @@ pub fn sequence_of(name: &str) -> Option<u64> {
 }
 
 pub fn random_id() -> u64 {
-    // The bits that are fixed in a UUID lie at different places of its halves.
+    // XOR the halves: a UUID's fixed bits are at different positions in each, so all 64 are random.
     let (high, low) = streamgauge_process::ids::new_id().as_u64_pair();
     high ^ low
 }

@@ -22,10 +22,10 @@ use streamgauge_storage::log::{LogReader, ReadError};
 use crate::tree::verified;
 
 pub const BLOCK_BYTES: usize = 1 << 20;
-/// Shorter slices of the log are copied together, or an upload would take a write for every few.
+/// Adjacent log slices shorter than this are concatenated, so that an upload needs fewer writes.
 const PART_BYTES_MIN: usize = 32 << 10;
 
-/// A single batch may be larger than a block or an object.
+/// Size limits for uploads. A single batch may exceed the block size or the object size.
 #[derive(Debug, Clone, Copy)]
 pub struct Sizes {
     pub block_bytes: usize,
@@ -48,7 +48,7 @@ pub struct Object {
     /// The batches, and then the index. Large parts are slices of the log.
     pub parts: Vec<Bytes>,
     pub index_bytes: usize,
-    /// 0 if the offsets have no records.
+    /// The total size of the batches, which is 0 if the offset range has no records.
     pub batch_bytes: usize,
     pub end_offset: i64,
     pub max_timestamp: i64,
@@ -68,8 +68,8 @@ pub struct BlockPlace {
 }
 
 impl Object {
-    /// Reads the first of these offsets, which must lie below the last stable one. May wait for
-    /// the disk.
+    /// Reads one object from the start of `offsets`, up to the size limit. The offsets must be
+    /// below the last stable offset. May block on disk I/O.
     pub fn read(log: &LogReader, offsets: Range<i64>, sizes: Sizes) -> Result<Self, ReadError> {
         let (log, mut slices, mut batch_bytes) = (log.checking(), Vec::<Bytes>::new(), 0_usize);
         let mut end_offset = offsets.start;

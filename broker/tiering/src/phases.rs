@@ -5,13 +5,14 @@ use streamgauge_storage::log::remote::{Phase, RemoteLog};
 
 const TAIL_STATES_MAX: u64 = 15;
 
-/// What the settings ask for.
+/// The configuration that determines a partition's phase.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
     pub tiering: Tiering,
     pub is_backed_up: bool,
     pub has_store: bool,
-    /// A larger backup is uploaded anew, since compaction has removed most of it.
+    /// A backup larger than this is uploaded again from scratch, since compaction has removed most
+    /// of its records from the log.
     pub backup_bytes_max: u64,
 }
 
@@ -19,7 +20,8 @@ pub struct Wanted {
 pub fn next_phase(old: &RemoteLog, wanted: Wanted) -> Option<Phase> {
     let tiering = wanted.tiering;
     match old.phase {
-        // The controller has required remote.log.delete.on.disable, which may be gone again.
+        // Do not check `remote.log.delete.on.disable`: the controller required it when tiering was
+        // disabled, and it may have been unset since.
         Phase::Active if !tiering.is_enabled => Some(Phase::Deleting),
         Phase::Active if tiering.is_copy_disabled && old.extents.is_empty() => {
             Some(Phase::Deleting)
@@ -33,9 +35,10 @@ pub fn next_phase(old: &RemoteLog, wanted: Wanted) -> Option<Phase> {
     }
 }
 
-/// The first state of a phase, which names no objects. The log has these stable offsets.
+/// Returns the first state of a phase, which has no objects. `start` and `stable` are the log start
+/// offset and the last stable offset.
 pub fn begin(old: &RemoteLog, phase: Phase, start: i64, stable: i64, now_ms: i64) -> RemoteLog {
-    // A part of a compacted log lacks keys, and is no substitute for a whole backup.
+    // A backup is replaced only by a complete upload, since part of a compacted log lacks keys.
     let needs_all = phase == Phase::Backup || (phase, old.phase) == (Phase::Active, Phase::Backup);
     RemoteLog {
         phase,
@@ -50,21 +53,23 @@ pub fn begin(old: &RemoteLog, phase: Phase, start: i64, stable: i64, now_ms: i64
     }
 }
 
-/// Whether the state is no substitute for the last manifest yet. That includes a backup that has
-/// none of the log's records: the notifier writes its state anew, and deletes what came before.
+/// Whether the state has too few records to replace the last published manifest. That includes a
+/// backup with none of the log's current records, as after the alert notifier has rewritten its
+/// state and deleted the earlier records.
 pub fn is_incomplete(remote: &RemoteLog, stable: i64) -> bool {
     let lacks_all = (remote.reach()..stable).contains(&remote.start_offset);
     remote.reach() < remote.complete_at || (remote.phase == Phase::Backup && lacks_all)
 }
 
-/// The end of the next upload. Local retention and compaction wait for the offsets below `settled`.
-/// The later ones wait for the upload interval, which has passed if `is_late`.
+/// The end offset of the next upload, if one is due. Offsets below `settled` are due at once, since
+/// local retention and compaction wait for them. Later ones are due after the upload interval,
+/// which has passed if `is_late`.
 pub fn upload_end(remote: &RemoteLog, settled: i64, stable: i64, is_late: bool) -> Option<i64> {
     let reach = remote.reach();
     if (is_late || is_incomplete(remote, stable)) && stable > reach {
         return Some(stable);
     }
-    // The tail is replaced whole.
+    // Upload at least to the end of the tail, since the new object replaces all of it.
     (settled > remote.end_offset).then_some(settled.max(reach).min(stable))
 }
 

@@ -1,4 +1,4 @@
-//! Keeps a partition's manifest at its committed state, and notices if the log has gone back.
+//! Publishes a partition's committed state as its manifest, and detects a log that was rolled back.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -16,23 +16,24 @@ use crate::replica::Replica;
 const HOLD_BACKOFF: Backoff =
     Backoff::new(Duration::from_secs(1), Duration::from_secs(300)).retrying_at_once();
 
-/// The author of all leaders that have not compared the log with the store's manifests yet. As they
-/// share it, [`Lineage::since`] stays where the log may have left the store's history, however many
-/// of them commit. No manifest has this author.
+/// The author id shared by all leaders that have not yet compared the log with the store's
+/// manifests. Sharing it keeps [`Lineage::since`] at the point where the log may have diverged from
+/// the store's history, however many of them commit. No manifest has this author.
 pub const UNCHECKED: u64 = u64::MAX;
 
 pub struct Publisher {
     /// See [`Lineage::author`].
     author: u64,
-    /// A listing has shown only predecessors of the log's state.
+    /// True once a listing of the manifests has shown only predecessors of the log's state.
     is_checked: bool,
-    /// While this is set, `listed` has the partition's manifests, and the store is not asked.
+    /// The last published version. While it is set, `listed` caches the partition's manifests, and
+    /// the store is not listed again.
     published: Option<Version>,
     listed: Vec<manifest::Listed>,
     replaced: Replaced,
     /// The error of the last attempt, if it found the store on hold.
     hold: Option<String>,
-    /// The times at which that error is repeated without a request.
+    /// The backoff period, during which `check_hold` returns `hold` without a request to the store.
     pause_ms: Range<i64>,
     backoff: Backoff,
 }
@@ -59,7 +60,8 @@ impl Publisher {
         }
     }
 
-    /// Fails while the store was on hold, and it is too early to call [`Self::publish`] again.
+    /// Fails if the store was found on hold and the backoff for retrying [`Self::publish`] has not
+    /// ended.
     pub fn check_hold(&mut self, now_ms: i64) -> Result<(), String> {
         match &self.hold {
             Some(reason) if self.pause_ms.contains(&now_ms) => return Err(reason.clone()),
@@ -73,12 +75,14 @@ impl Publisher {
         Ok(())
     }
 
-    /// Makes the next call of [`Self::publish`] look at the store in any case.
+    /// Makes the next call of [`Self::publish`] list the store's manifests instead of using the
+    /// cache.
     pub fn forget(&mut self) {
         self.published = None;
     }
 
-    /// Returns whether a restore takes this state or a later one.
+    /// Uploads the manifest of `remote` if needed. Returns whether a restore would now get this
+    /// state or a later one.
     pub async fn publish<R: Replica + Sync>(
         &mut self,
         replica: &R,
@@ -163,7 +167,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// The state to publish. One of [`UNCHECKED`] is first committed again with this author.
+    /// Returns the state to publish. If its author is [`UNCHECKED`], it is first committed again
+    /// with this leader as its author.
     async fn with_author<R: Replica + Sync>(
         &self,
         replica: &R,
@@ -185,8 +190,9 @@ impl Publisher {
         (current.lineage == lineage && is_complete).then(|| RemoteLog::clone(&current))
     }
 
-    /// The store has a state that this log does not know. Unless it is that of a later leader, the
-    /// log has gone back: the store is put on hold, and the log's states continue after that one.
+    /// Handles a `foreign` manifest, which is not in this log's history. Unless a later leader
+    /// wrote it, the log was rolled back, so this puts the store on hold and continues the log's
+    /// sequence after the manifest's.
     async fn overtake<R: Replica + Sync>(
         &self,
         replica: &R,
@@ -194,7 +200,8 @@ impl Publisher {
         remote: &RemoteLog,
         foreign: &manifest::Listed,
     ) -> Result<(), String> {
-        // This changes nothing, and commits only if the state was the latest during the listing.
+        // Propose the same state as a no-op, which commits only if it was the latest during the
+        // listing.
         if !replica.propose(remote.clone()).await {
             return Ok(());
         }
@@ -216,7 +223,7 @@ impl Publisher {
             },
             ..RemoteLog::clone(&current)
         };
-        // After a failure, the next step finds the manifest again.
+        // Ignore a failure: the next step finds the manifest again, and retries.
         replica.propose(next).await;
         Ok(())
     }

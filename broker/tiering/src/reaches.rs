@@ -1,4 +1,4 @@
-//! How far the manifest of each partition reaches, and how far a save point needs it to.
+//! Tracks the end offset of each partition's manifest, and the offset that a save point needs.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,11 +6,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use streamgauge_replica::shard::view::PartitionKey;
 use tokio::sync::Notify;
 
-/// Of the partitions that this broker leads.
+/// The published and the requested end offsets of the partitions that this broker leads.
 #[derive(Default)]
 pub struct Reaches {
     partitions: Mutex<HashMap<PartitionKey, Reach>>,
-    /// Starts the next task interval early.
+    /// Notified when a save point needs uploads, to wake the archivers before the task interval
+    /// ends.
     pub is_wanted: Notify,
 }
 
@@ -35,7 +36,7 @@ impl Reaches {
         self.lock().entry(key).or_default().published = offset;
     }
 
-    /// Whether a restore has the records before this offset.
+    /// Whether the published manifest covers all records before `offset`.
     pub fn has(&self, key: PartitionKey, offset: i64) -> bool {
         self.lock().get(&key).map_or(0, |it| it.published) >= offset
     }

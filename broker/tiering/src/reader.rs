@@ -17,13 +17,14 @@ use crate::object::{BLOCK_BYTES, BlockPlace, Index};
 use crate::tree::{self, Page};
 
 const BLOCKS_AHEAD_MAX: usize = 24;
-/// Those blocks are asked for in so many requests. A server's work for a request is about that for
-/// a few MiB, and S3 charges for each.
+/// The number of requests into which read-ahead is split. It is small, since each request costs the
+/// server about as much as a few MiB of data, and S3 charges for each.
 const RUNS_AHEAD: usize = 3;
-/// For so long after a read, a partition has a share of the cache for reading ahead.
+/// How long after its last read a partition keeps its share of the read-ahead budget.
 const READER_LIFETIME: Duration = Duration::from_secs(30);
 
-/// A read needs a page, an index and a block at once, so none of them may push out another.
+/// Reads remote logs through separate caches for pages, indexes and blocks. A read needs one of
+/// each at once, so they must not evict each other.
 pub struct Reader {
     pages: Arc<Cache<Page>>,
     indexes: Arc<Cache<Arc<Index>>>,
@@ -45,7 +46,7 @@ impl Reader {
         }
     }
 
-    /// Waits for the page, or for the failure of its download.
+    /// Returns a page, and waits for its download if it is not cached.
     pub async fn load_page(&self, folder: Folder, extent: &Extent) -> Result<Page, String> {
         let waiter = Arc::new(Notify::new());
         loop {
@@ -70,7 +71,7 @@ impl Reader {
         self.pages.get(part, waiter, |it| tree::decode_page(&it))
     }
 
-    /// The first object that `seek` admits, with its index.
+    /// Returns the name and the index of the first object that matches `seek`.
     fn object(
         &self,
         folder: Folder,
@@ -109,8 +110,9 @@ impl Reader {
         self.blocks.get(part, Some(waiter), verifier(place.crc))
     }
 
-    /// Begins to download the blocks from `seek` on. The partitions that are read share a third of
-    /// the cache for that, so that a backfill of many does not push out its own blocks.
+    /// Starts downloading the blocks from `seek` on. All partitions that are being read share a
+    /// third of the cache for this, so that a backfill of many partitions does not evict its own
+    /// blocks.
     fn read_ahead(&self, key: PartitionKey, remote: &RemoteLog, mut seek: Seek) {
         let readers = {
             let mut reads = self
@@ -128,7 +130,8 @@ impl Reader {
                 self.object(Folder::of(key, remote), remote, seek, None)
         {
             let from = seek.offset;
-            // Runs have fixed places in an object, so each is asked for whole and once.
+            // Runs of blocks have fixed positions in an object, so each is requested whole and only
+            // once.
             for run in index.blocks.chunks(run_blocks) {
                 let later = run.iter().filter(|it| it.end_offset > from);
                 let later = Vec::from_iter(later.map(|it| (it.bytes.clone(), verifier(it.crc))));
@@ -165,7 +168,8 @@ impl RemoteReader for Reader {
             let admits =
                 |it: &&BlockPlace| it.end_offset > seek.offset && it.max_timestamp >= seek.time_ms;
             let Some(place) = index.blocks.iter().find(admits) else {
-                // The object's large timestamps lie before the offset.
+                // Skip to the next object: this one's matching timestamps all lie before the
+                // offset.
                 let end = index.blocks.last().map(|it| it.end_offset);
                 let damaged = || RemoteError::Failed(format!("object {name} has other offsets"));
                 seek.offset = end.filter(|end| *end > seek.offset).ok_or_else(damaged)?;

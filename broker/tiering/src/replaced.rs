@@ -1,5 +1,5 @@
-//! Delays the deletion of manifests, images and save points that have a successor. A tool that
-//! copies the store then still finds what it has listed.
+//! Delays the deletion of replaced manifests, images and save points, so that a tool that copies
+//! the store still finds the objects that it has listed.
 
 use std::collections::BTreeMap;
 

@@ -7,15 +7,17 @@ use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::LogReader;
 use streamgauge_storage::log::remote::RemoteLog;
 
-/// The replica that leads, or believes so.
+/// The replica that is, or believes itself to be, the partition's leader.
 pub trait Replica {
     fn key(&self) -> PartitionKey;
     fn log(&self) -> &LogReader;
     fn last_stable_offset(&self) -> i64;
     fn leader_epoch(&self) -> i32;
     fn config(&self) -> Arc<TopicConfig>;
-    /// Whether [`Self::config`] now shows every change that the controller has made.
+    /// Catches up with the controller. Returns whether [`Self::config`] now reflects all its
+    /// changes.
     fn refresh_config(&self) -> impl Future<Output = bool> + Send;
-    /// Whether the state is committed. Otherwise it may be committed later, or never.
+    /// Proposes a state, and returns whether it was committed. If not, it may still be committed
+    /// later.
     fn propose(&self, remote: RemoteLog) -> impl Future<Output = bool> + Send;
 }

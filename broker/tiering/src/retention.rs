@@ -6,7 +6,7 @@ use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 use crate::names::Folder;
 use crate::reader::Reader;
 
-/// The limits of a partition at one moment.
+/// The inputs for applying retention to one partition at one moment.
 pub struct Retention<'a> {
     pub config: &'a TopicConfig,
     pub remote: &'a RemoteLog,
@@ -18,7 +18,7 @@ pub struct Retention<'a> {
 }
 
 impl Retention<'_> {
-    /// The remote log without its first objects, as far as they have expired; `None` if none has.
+    /// Returns the remote log without its leading expired objects, or `None` if none has expired.
     pub async fn apply(
         &self,
         folder: Folder,
@@ -47,7 +47,8 @@ impl Retention<'_> {
         }))
     }
 
-    /// Otherwise an idle partition would read its first pages in every interval, for nothing.
+    /// Whether any object in `page` could have expired. Without this check, an idle partition would
+    /// needlessly load its first pages in every interval.
     fn may_expire_within(&self, page: &Extent) -> bool {
         let config = self.config;
         page.base_offset < self.remote.start_offset
@@ -63,14 +64,15 @@ impl Retention<'_> {
             .saturating_sub(extent.end_position());
         let is_in_excess = u64::try_from(self.config.retention_bytes)
             .is_ok_and(|bytes_max| bytes_after + self.local_bytes >= bytes_max);
-        // A backup only follows the start of the local log.
+        // Retention limits apply only to a tiered log. A backup just follows the local log's start.
         extent.end_offset <= self.remote.start_offset
             || self.remote.phase == Phase::Active
                 && self.config.cleanup_policy.delete
                 && (is_in_excess || extent.level == 0 && self.is_too_old(extent))
     }
 
-    /// The upload stands for the write, which it follows. So no record goes too early.
+    /// Whether an object is older than `retention.ms`. Where the write time is needed, the upload
+    /// time is used, which is later, so no record expires too early.
     fn is_too_old(&self, object: &Extent) -> bool {
         let (config, own_ms) = (self.config, object.max_timestamp);
         let time_ms = match config.ages_by_write_time || own_ms < 0 {

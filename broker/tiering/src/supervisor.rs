@@ -33,12 +33,12 @@ use crate::throttle::Throttle;
 use crate::{deleted_topics, epochs, heartbeat, images, restore};
 
 const THREADS: usize = 2;
-/// Every request to a folder that hangs takes one of these.
+/// The limit on blocking threads. Each request to a hung file system occupies one.
 const BLOCKING_THREADS_MAX: usize = 64;
 
-/// Lets the partitions of these shards read from the store, and returns the task that maintains
-/// them. A broker without a store needs it too: it reports the tiered partitions that it cannot
-/// serve, and can end their tiering.
+/// Enables remote reads for the partitions of `shards`, and returns the tiering task. A broker
+/// without a store needs the task too, to report tiered partitions that it cannot serve, and to end
+/// their tiering.
 pub fn start(
     node: Arc<Node>,
     shards: &[ShardHandle],
@@ -141,7 +141,8 @@ pub fn start_with(
     }
 }
 
-/// Signatures, checksums and TLS for whole objects must not hold up the threads of clients.
+/// A separate runtime, so that signatures, checksums and TLS for whole objects do not delay the
+/// threads that serve clients.
 struct Threads(Option<Runtime>);
 
 impl Threads {
@@ -168,7 +169,7 @@ async fn supervise(node: &Arc<Node>, shared: &Arc<Shared>, interval: Duration) {
     let mut tasks: HashMap<PartitionKey, JoinHandle<()>> = HashMap::new();
     let config = node.config.remote();
     let has_store = config.store.is_some();
-    // Archivers that work at the same time share their listings and deletions.
+    // Wake all archivers with one tick, so that their listings and deletions are batched.
     let tick = watch::Sender::new(());
     loop {
         tick.send_replace(());
@@ -180,7 +181,8 @@ async fn supervise(node: &Arc<Node>, shared: &Arc<Shared>, interval: Duration) {
                 .and_then(|it| it.partition(key.index));
             partition.is_some_and(|it| it.view().is_serving())
         });
-        // The controller claims the store only once the cluster's level allows remote logs.
+        // Wait for an epoch. The controller claims one only once the feature level allows remote
+        // logs.
         let Some(epoch) = images::epoch_of(node) else {
             sleep(interval).await;
             continue;
@@ -224,7 +226,7 @@ fn needs_archiver(
         && node
             .controller
             .read(|image| takes_backup(image, &topic.name));
-    // Most partitions of the groups' topic never have a record.
+    // Do not back up empty partitions: most of those of `__consumer_offsets` never get a record.
     let needs_backup =
         (is_backed_up || settings.is_always_backed_up) && view.last_stable_offset() > 0;
     let has_objects = || {
@@ -240,12 +242,13 @@ async fn archive(mut archiver: Archiver<Led>, settings: Settings, mut tick: watc
     let subject = format!("partition {}-{}", led.topic.name, led.key().index);
     let (node, leader_epoch) = (Arc::clone(&led.node), led.partition.view().leader_epoch());
     let status = node.topics.remote_status();
-    // Another leader may have deleted objects, so the cleanups of an earlier term are outdated.
+    // Stop when the leader epoch changes. Another leader may have deleted objects, which makes the
+    // queued cleanups stale.
     let is_needed = |led: &Led| {
         needs_archiver(&led.node, &led.topic, &led.partition, settings)
             && led.partition.view().leader_epoch() == leader_epoch
     };
-    // After a jump of the clock, the next archiver begins its delays anew.
+    // Also stop after a clock jump, so that a new archiver restarts its delays.
     let jumps = clock::jumps();
     while is_needed(&archiver.replica) && clock::jumps() == jumps {
         let step = archiver.step(clock::now_ms()).await;

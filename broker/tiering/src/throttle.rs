@@ -1,7 +1,8 @@
 //! Limits the rate of a broker's uploads or downloads (KIP-956).
 //!
-//! An object is sent at full speed, and the next one waits until the rate has paid for it. Idle
-//! time earns no credit, so in any period the uploads exceed the rate by at most one object.
+//! An object is sent at full speed, and the next one waits until the average is back within the
+//! rate. Idle time earns no credit, so in any period the uploads exceed the rate by at most one
+//! object.
 
 use std::time::Duration;
 
@@ -13,18 +14,18 @@ use tokio::time::{Instant, sleep};
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Throttle {
-    /// In bytes per second. `None` is no limit.
+    /// Returns the current limit in bytes per second, or `None` for no limit.
     rate: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     debt: Mutex<Debt>,
 }
 
-/// The uploaded bytes that the rate had not yet allowed at a time.
+/// The bytes transferred in excess of the rate, as of `at`.
 struct Debt {
     bytes: f64,
     at: Instant,
 }
 
-/// The permission for one upload. Under a limit, the next one waits while this exists.
+/// A permit for one transfer. If a rate is set, the next transfer waits while this is held.
 #[derive(Default)]
 pub struct Turn<'a>(Option<MutexGuard<'a, Debt>>);
 
@@ -37,7 +38,7 @@ impl Throttle {
         }
     }
 
-    /// Callers are served in order. A wait can be cancelled.
+    /// Waits until the rate allows another transfer. Callers are served in order. Cancel-safe.
     pub async fn turn(&self, waited_ms: &Counter) -> Turn<'_> {
         if (self.rate)().is_none() {
             return Turn(None);

@@ -15,14 +15,14 @@ use streamgauge_storage::log::remote::Extent;
 
 pub type Page = Arc<[Extent]>;
 
-/// Adds an object to a root, and returns the pages that must be in the store before that root
-/// counts. Each of them has the sequence of the new object, on which the sweep relies.
+/// Adds an object to a root. Returns the new pages, which must be uploaded before that root is
+/// committed. Each has the sequence of the new object, which the sweep relies on.
 pub fn append(root: &mut Vec<Extent>, object: Extent, fan_out: usize) -> Vec<(Extent, Bytes)> {
     let (mut last, mut pages) = (object, Vec::new());
     loop {
         root.push(last);
         let run = root.iter().rev().take_while(|it| it.level == last.level);
-        // A restore may have left a longer run, by adding the tail.
+        // The run may be longer than `fan_out`, if a restore has appended the tail.
         let count = run.count();
         if count < fan_out {
             return pages;
@@ -50,13 +50,14 @@ pub fn decode_page(content: &[u8]) -> Option<Page> {
     Extent::decode_all(verified(content)?).map(Page::from)
 }
 
-/// The bytes before a trailing checksum, if that is right.
+/// Verifies the trailing CRC32, and returns the bytes before it, or `None` on a mismatch.
 pub fn verified(content: &[u8]) -> Option<&[u8]> {
     let (body, crc) = content.split_last_chunk()?;
     (crc32fast::hash(body) == u32::from_be_bytes(*crc)).then_some(body)
 }
 
-/// The first object that `admits` takes. It must take each page of which it takes an object.
+/// Finds the first object that `admits` accepts. `admits` must also accept every page that contains
+/// an accepted object.
 pub fn first_object<E>(
     extents: &[Extent],
     admits: &impl Fn(&Extent) -> bool,

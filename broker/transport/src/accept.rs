@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// How long to wait after the system refused to hand out a connection (no file descriptors).
+/// The delay before retrying a failed `accept`, as when the process is out of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Waits for the next connection and reaps finished `connections`; `None` on shutdown. Errors are

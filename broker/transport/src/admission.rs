@@ -1,13 +1,11 @@
-//! Decides which connections the broker takes: `max.connections`, `max.connections.per.ip` and its
-//! overrides.
+//! Enforces the connection limits: `max.connections`, `max.connections.per.ip` and its overrides.
 //!
-//! Whoever opens connections and sends nothing must not keep clients out. So when a limit is
-//! reached, a new connection gets the place of the oldest one that has not sent a whole request
-//! yet. Clients send their first request at once, and a slow client loses its place only while the
-//! broker is full. A connection that has sent a request keeps its place. If all of them have, the
-//! new connection is refused. Where clients log in, only that keeps a place.
+//! Silent connections must not lock clients out. So at a limit, a new connection displaces the
+//! oldest one that has not yet sent a complete request, and is refused if there is none. Clients
+//! send their first request at once, so a slow client is displaced only while the broker is full.
+//! On listeners with authentication, a connection can be displaced until it has logged in.
 //!
-//! The ports for HTTP and for other brokers follow the same rule, each with places of its own.
+//! The HTTP and inter-broker listeners follow the same rule, each with its own limit.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -41,7 +39,7 @@ struct Newcomer {
     displaced: Arc<Notify>,
 }
 
-/// A connection's place among those allowed, given back when dropped.
+/// A connection's slot within the limits, which is released on drop.
 pub struct Place {
     places: Arc<Mutex<Places>>,
     ip: IpAddr,
@@ -60,7 +58,7 @@ impl Admission {
         }
     }
 
-    /// Takes the limits that were set at run time. Connections that are open stay so.
+    /// Applies the dynamically configured limits. Open connections are not closed.
     pub fn set_limits(&mut self, layers: &BrokerLayers<'_>) {
         let number = |name| usize::try_from(layers.value(name)?.as_integer()?).ok();
         self.total_max = number("max.connections").unwrap_or(self.total_max);
@@ -71,7 +69,7 @@ impl Admission {
         };
     }
 
-    /// So many places, for any addresses.
+    /// Allows `total_max` connections, with no limit per address.
     pub fn with_places(total_max: usize) -> Self {
         Self {
             places: Arc::default(),
@@ -81,9 +79,9 @@ impl Admission {
         }
     }
 
-    /// Returns a place for a new connection, or `None` if it must be refused.
+    /// Returns a slot for a new connection, or `None` if it must be refused.
     pub fn admit(&self, ip: IpAddr) -> Option<Place> {
-        // A socket for both families shows IPv4 addresses as ::ffff:a.b.c.d.
+        // Canonicalise, since a dual-stack socket reports IPv4 addresses as ::ffff:a.b.c.d.
         let ip = ip.to_canonical();
         let per_ip_max = self.per_ip_overrides.get(&ip).unwrap_or(&self.per_ip_max);
         let mut places = lock(&self.places);
@@ -114,7 +112,8 @@ impl Admission {
 }
 
 impl Places {
-    /// Takes the place of the oldest newcomer that `may_go`, if there is one.
+    /// Frees the slot of the oldest newcomer that `may_go` accepts, and notifies it. `None` if
+    /// there is no such newcomer.
     fn displace_oldest(&mut self, may_go: impl Fn(&Newcomer) -> bool) -> Option<()> {
         let mut newcomers = self.newcomers.iter();
         let (id, _) = newcomers.find(|(_, newcomer)| may_go(newcomer))?;
@@ -137,8 +136,8 @@ impl Places {
 }
 
 impl Place {
-    /// Notes that the connection has sent a whole request. Returns false if another connection has
-    /// got the place before.
+    /// Protects the connection from displacement, once it has sent a complete request. Returns
+    /// false if it has already been displaced.
     pub fn keep(&mut self) -> bool {
         if !self.is_kept {
             self.is_kept = lock(&self.places).newcomers.remove(&self.id).is_some();
@@ -150,7 +149,7 @@ impl Place {
         self.is_kept
     }
 
-    /// Returns when another connection has got the place.
+    /// Completes when a new connection has displaced this one.
     pub fn displaced(&self) -> impl Future<Output = ()> + use<> {
         Arc::clone(&self.displaced).notified_owned()
     }

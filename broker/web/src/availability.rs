@@ -1,4 +1,4 @@
-//! Which partitions are offline or under-replicated, as far as this broker knows.
+//! Finds offline and under-replicated partitions, from this broker's view of the cluster.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ pub fn all_topics(node: &Node) -> Vec<Arc<Topic>> {
     (node.controller).read(|image| image.topics().cloned().collect())
 }
 
-/// `None` if the partition is offline. A dead broker stays the last known leader of a partition
-/// that has no other replica.
+/// Returns a partition's leadership, or `None` if it is offline. The leader must be reachable,
+/// because a dead broker stays the last known leader of a partition with no other replica.
 pub fn live_leader(node: &Node, topic: &Topic, index: i32) -> Option<Leadership> {
     let leadership = node.leadership(topic.topic_id, index);
     leadership.filter(|led| node.cluster.is_there(led.leader))
 }
 
-/// The indexes of a topic's partitions that are in trouble.
+/// The indexes of a topic's offline and under-replicated partitions.
 #[derive(Debug, Default)]
 pub struct Trouble {
     pub offline: Vec<i32>,
@@ -32,7 +32,7 @@ impl Trouble {
                 trouble.offline.push(index);
                 continue;
             };
-            // As in Kafka, a replica that a reassignment adds is not missing.
+            // As in Kafka, a replica that a reassignment is adding does not count as missing.
             let (replicas, adding) = (topic.replicas_told(index), topic.adding(index));
             let is_missing = |id: &i32| !led.in_sync.contains(id) && !adding.contains(id);
             if replicas.iter().any(is_missing) {

@@ -8,14 +8,14 @@ use serde::Serialize;
 use streamgauge_jobs::status::JobSummary;
 use streamgauge_node::services::Broker;
 
-/// A job is flagged if its delay exceeds what its declaration accounts for by this much.
+/// A job is flagged as behind if its delay exceeds its declared waiting time by this much.
 const DELAY_MS_MAX: i64 = 30_000;
-/// Bounds the walk from a job to those whose results it reads.
+/// The most jobs to visit when following a job's chain of upstream jobs.
 const CHAIN_MAX: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) struct Freshness {
-    /// `None` before the first record.
+    /// How far the job is behind the clock. `None` before its first record.
     pub behind_ms: Option<i64>,
     pub is_behind: bool,
     /// True if the job reads the results of another job, and keeps up with them.
@@ -23,12 +23,13 @@ pub(crate) struct Freshness {
     pub follows_source: bool,
 }
 
-/// What the declarations of a job and of those upstream say about its time.
+/// The timing properties of a job, derived from its declaration and those of upstream jobs.
 #[derive(Debug, Clone, Copy, Default)]
 struct Timing {
     reads_results: bool,
     moves_by_windows: bool,
-    /// How long these jobs wait for records that are out of order or late, and for join partners.
+    /// The total time that these jobs wait for out-of-order records, late records and join
+    /// partners.
     wait_ms: i64,
 }
 
@@ -42,13 +43,14 @@ impl Freshness {
             let plan = &derived.plan;
             timing.reads_results |= depth > 0;
             timing.moves_by_windows |= depth > 0 || plan.event_time.follows_clock();
-            // A job may wait until the results of its source are final.
+            // Count the allowed lateness of upstream jobs: a job may wait for their final results.
             let lateness_ms = if depth > 0 {
                 plan.allowed_lateness_ms
             } else {
                 0
             };
-            // Rules are evaluated when their source reports a window, whatever their own bound.
+            // Ignore the out-of-orderness of rules: they run as soon as their source emits a
+            // window.
             let disorder_ms = if plan.rules.is_some() {
                 0
             } else {

@@ -1,4 +1,4 @@
-//! The HTTP listener: the page, the HTTP API and Prometheus metrics.
+//! The HTTP listener: the web UI, the HTTP API and Prometheus metrics.
 
 pub mod http;
 

@@ -1,6 +1,6 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    // The frame need not decode, but the call must return.
+    // Decoding may fail, but it must not panic or hang.
     let _ = bodies::request::decode_frame(bytes);
 });

@@ -1,9 +1,10 @@
-//! Message bodies that fill every field of the guard's layout. A test of the guard checks that the
-//! message crate reads them.
+//! Generates message bodies that fill every field of the length guard's layouts. A test of the
+//! guard checks that the `kafka_protocol` crate decodes them.
 
 use streamgauge_protocol::versions::Api;
 
-// The guard's layouts are private, so their files are included here. Its tests have them twice.
+// The guard's layouts are private, so include their files by path. In the guard's own tests, this
+// duplicates the modules.
 #[allow(clippy::duplicate_mod)]
 #[path = "../../src/guard/responses.rs"]
 mod responses;
@@ -13,19 +14,19 @@ mod schema;
 
 use schema::{Field, Kind};
 
-/// How much a body holds.
+/// The element counts and field sizes of a generated message body.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
-    /// Elements of every array.
+    /// The number of elements in every array.
     pub elements: usize,
-    /// Bytes of every text and blob.
+    /// The length of every string and bytes field.
     pub text_bytes: usize,
-    /// Unknown tagged fields in every structure of flexible versions, with `tag_bytes` each.
+    /// Unknown tagged fields per structure in flexible versions, each `tag_bytes` long.
     pub unknown_tags: usize,
     pub tag_bytes: usize,
 }
 
-/// Two of everything.
+/// A small body, with two elements in every array.
 pub const SMALL: Shape = Shape {
     elements: 2,
     text_bytes: 3,
@@ -89,7 +90,8 @@ impl Writer {
             self.unsigned(value.len());
             self.out.extend(value);
         }
-        // Kafka numbers tags from 0. Using the next ones exposes a tag that only the crate knows.
+        // Kafka numbers tags from 0. Use the next free numbers as unknown tags, to detect a tag
+        // that `kafka_protocol` defines but the layout lacks.
         let first_unknown = fields.iter().filter(|field| field.tag.is_some()).count();
         for tag in 0..self.shape.unknown_tags {
             self.unsigned(first_unknown + tag);
@@ -145,7 +147,7 @@ impl Writer {
         }
     }
 
-    /// The length of bytes and arrays.
+    /// Writes the length prefix of a bytes field or an array.
     fn length(&mut self, length: usize) {
         if self.flexible {
             self.unsigned(length + 1);

@@ -1,5 +1,5 @@
-//! The bodies of the fuzz targets, as plain functions. Tests of the protocol crate include this
-//! file by its path, so that stable Rust and every run of the tests drive them too.
+//! The bodies of the fuzz targets, as plain functions. The protocol crate's tests include this file
+//! by its path, so that they also run on stable Rust in every test run.
 
 pub mod layout;
 pub mod mutation;

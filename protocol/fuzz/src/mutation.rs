@@ -1,8 +1,8 @@
-//! Damage to good bytes, the same on every machine for the same seed.
+//! Random corruption of valid input. The same seed gives the same result on every machine.
 
 pub use super::random::Random;
 
-/// Lengths and counts in the protocol's encodings, most of them false.
+/// Length and count values in the protocol's encodings, mostly invalid, to write into the input.
 const CLAIMS: [&[u8]; 10] = [
     b"\x7f\xff\xff\xff",
     b"\xff\xff\xff\xff",
@@ -16,7 +16,7 @@ const CLAIMS: [&[u8]; 10] = [
     b"\x00",
 ];
 
-/// Damages `bytes` one to four times, never before position `from`.
+/// Applies one to four random mutations to `bytes`, never before position `from`.
 pub fn damage(bytes: &mut Vec<u8>, from: usize, random: &mut Random) {
     for _ in 0..=random.below(4) {
         if bytes.len() <= from {

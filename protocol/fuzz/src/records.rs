@@ -1,4 +1,4 @@
-//! Takes a batch all the way from a produce request (or a fetch response) to its records.
+//! Fuzzes the path from a batch in a produce request or fetch response to its decoded records.
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::header::{crc32c, parse_verified};
@@ -8,12 +8,12 @@ use streamgauge_protocol::batch::{
 };
 use streamgauge_protocol::compression::Compression;
 
-/// Most bytes that these bodies let a batch unpack to.
+/// The maximum decompressed size of a batch in these fuzz functions.
 pub const UNPACKED_BYTES_MAX: usize = 1 << 20;
 const NOW_MS: i64 = 10_000;
 
-/// Reads `bytes` as batches and validates each as a producer's. Then does the same with the length
-/// and checksum put right: an attacker can compute a correct checksum too.
+/// Reads `bytes` as batches and validates each as on produce. Then repeats this with the length and
+/// checksum corrected, since an attacker can compute a valid checksum too.
 pub fn read_and_validate(bytes: &[u8]) {
     let batches = Bytes::copy_from_slice(bytes);
     for batch in BatchIter::new(batches.clone()) {
@@ -54,7 +54,7 @@ fn read(batch: &Bytes) {
     );
     let borrowed = records.iter().take_while(Result::is_ok).count();
     let owned = records.views().take_while(Result::is_ok).count();
-    // Owned records are read with their headers, so they may end sooner.
+    // `views` also parses record headers, so it can hit an error earlier than `iter`.
     assert!(
         owned <= borrowed && borrowed <= unpacked,
         "{owned} of {borrowed} records"
@@ -87,7 +87,7 @@ fn check(batch: &Bytes) {
         let Ok(valid) = validate(batch.clone(), &rules, NOW_MS) else {
             continue;
         };
-        // An accepted batch is served to every consumer, so it must be whole.
+        // An accepted batch is served to every consumer, so check that it is fully readable.
         let header = parse_verified(&valid.batch).expect("a validated batch has its checksum");
         assert_eq!(header, valid.header);
         let records =

@@ -1,4 +1,4 @@
-//! Takes a frame all the way from the connection to its handler: header, guard, decode.
+//! Fuzzes the path from a request frame to its handler: header, length validation and decoding.
 
 use bytes::Bytes;
 use streamgauge_protocol::codec::Decodable;
@@ -99,7 +99,7 @@ pub fn decode(mut frame: Bytes) -> Result<Decoded, FrameError> {
     with_request_type!(api.key, guarded(api, header.api_version, frame))
 }
 
-/// How far a frame came.
+/// The outcome of decoding a frame: an unsupported API version, or a decoded message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decoded {
     NotServed,
@@ -110,7 +110,7 @@ fn guarded<R: Decodable>(api: &Api, version: i16, body: Bytes) -> Result<Decoded
     frame::decode_request::<R>(api, version, body).map(|_| Decoded::Message)
 }
 
-/// Whether the codec alone, without the guard, reads a body.
+/// Whether `body` decodes when the guard's length validation is skipped.
 pub fn decodes_unguarded(api: &Api, version: i16, body: &[u8]) -> bool {
     fn reads<R: Decodable>(version: i16, body: &[u8]) -> bool {
         R::decode(&mut Bytes::copy_from_slice(body), version).is_ok()

@@ -29,7 +29,7 @@ pub struct Codec {
 }
 
 impl Codec {
-    /// The frame for a body, without the size field.
+    /// Prepends a response header to `body`, giving a frame without the size field.
     pub fn frame(&self, body: &[u8], version: i16) -> Bytes {
         let has_tags = (self.header_version)(version) >= 1;
         let mut frame = vec![0; 4 + usize::from(has_tags)];

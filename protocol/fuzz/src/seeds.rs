@@ -1,4 +1,4 @@
-//! Seeds for mutation: good frames of every API and version, good batches of every codec.
+//! Seeds for mutation: valid frames of every API and version, and valid batches of every codec.
 
 use streamgauge_protocol::batch::{BatchBuilder, Header, TimestampType};
 use streamgauge_protocol::compression::Compression;
@@ -6,7 +6,7 @@ use streamgauge_protocol::versions::{APIS, Api};
 
 use super::layout::{self, SMALL, Shape};
 
-/// A good frame, without its size field.
+/// A valid request frame, without its size field.
 #[derive(Debug, Clone)]
 pub struct Seed {
     pub api: &'static Api,
@@ -14,13 +14,13 @@ pub struct Seed {
     pub frame: Vec<u8>,
 }
 
-/// A small frame for every API and version of the table.
+/// A small request frame for every API and version in `APIS`.
 pub fn frames() -> impl Iterator<Item = Seed> {
     APIS.iter()
         .flat_map(|api| (api.min..=api.max).map(move |version| frame(api, version, SMALL)))
 }
 
-/// A frame whose body has this shape.
+/// Builds a request frame whose body has the given `shape`.
 pub fn frame(api: &'static Api, version: i16, shape: Shape) -> Seed {
     let mut frame = Vec::new();
     frame.extend(api.key.to_be_bytes());
@@ -39,8 +39,8 @@ pub fn frame(api: &'static Api, version: i16, shape: Shape) -> Seed {
     }
 }
 
-/// For every codec: a plain batch, one with headers and nulls from an idempotent producer, one with
-/// LogAppendTime, and two batches after each other.
+/// Returns four seeds for every codec: a plain batch, one with headers and nulls from an idempotent
+/// producer, one with LogAppendTime, and two concatenated batches.
 pub fn batches() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for codec in Compression::ALL {

@@ -12,8 +12,8 @@ use super::{BatchError, Header};
 use crate::compression::{self, Compression};
 use crate::varint;
 
-/// Collects records and writes them as one batch. Records are encoded as they come, so the builder
-/// takes as much memory as the uncompressed batch.
+/// Collects records and writes them as one batch. Records are encoded as they are added, so the
+/// builder takes as much memory as the uncompressed batch.
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     base_offset: i64,
@@ -27,7 +27,7 @@ pub struct BatchBuilder {
     base_timestamp: i64,
     max_timestamp: i64,
     count: i32,
-    /// Room for the header, and then the records. Empty until there is one.
+    /// Space for the header, followed by the records. Empty until a record is added.
     bytes: Vec<u8>,
 }
 
@@ -38,7 +38,7 @@ impl Default for BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// No compression, CreateTime, base offset 0, leader epoch -1, no producer.
+    /// An empty builder: no compression, CreateTime, base offset 0, leader epoch -1, no producer.
     pub fn new() -> BatchBuilder {
         BatchBuilder {
             base_offset: 0,
@@ -61,7 +61,7 @@ impl BatchBuilder {
         self
     }
 
-    /// `None` is the codec's own level.
+    /// Sets the compression level. `None` selects the codec's default.
     pub fn compression_level(mut self, level: Option<i32>) -> BatchBuilder {
         self.compression_level = level;
         self
@@ -77,7 +77,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Identity and first sequence number of an idempotent producer.
+    /// Sets the id, epoch and first sequence number of an idempotent producer.
     pub fn producer(
         mut self,
         producer_id: i64,
@@ -170,7 +170,7 @@ impl BatchBuilder {
         self.count += 1;
     }
 
-    /// Makes room for so many more bytes of records.
+    /// Reserves capacity for `bytes` more bytes of records.
     #[inline]
     pub fn reserve(&mut self, bytes: usize) {
         let size = self.size_in_bytes();
@@ -190,7 +190,7 @@ impl BatchBuilder {
         self.bytes.len().max(BATCH_HEADER_BYTES)
     }
 
-    /// Writes the batch. Errors: the codec failed, or the batch does not fit its length field.
+    /// Encodes the batch. Fails if compression fails or the batch overflows its length field.
     pub fn build(mut self) -> Result<Bytes, BatchError> {
         self.reserve(0);
         let mut header = BatchHeader {
@@ -220,8 +220,8 @@ impl BatchBuilder {
     }
 }
 
-/// Compresses `records` at that level, sets codec bits, length and checksum of `header`, and joins
-/// both. All other fields stay as they are.
+/// Builds a batch from `header` and `records`, compressed with `codec` at `level`. Sets the
+/// header's codec bits, length and checksum, and leaves its other fields unchanged.
 pub(crate) fn assemble(
     header: BatchHeader,
     codec: Compression,
@@ -260,7 +260,7 @@ fn batch_length(size: usize) -> Result<i32, BatchError> {
     i32::try_from(size - LOG_OVERHEAD_BYTES).map_err(|_| BatchError::TooLarge(size))
 }
 
-/// Computes the checksum of a whole batch and writes it in its place.
+/// Computes the checksum of a whole batch and writes it to the header's CRC field.
 pub(crate) fn write_crc(batch: &mut [u8]) {
     let crc = crc32c(&batch[BATCH_PREFIX_BYTES..]);
     batch[BATCH_PREFIX_BYTES - 4..BATCH_PREFIX_BYTES].copy_from_slice(&crc.to_be_bytes());

@@ -31,7 +31,7 @@ pub enum TransactionResult {
 }
 
 impl TransactionMarker {
-    /// The batch that holds the marker; `now_ms` is its timestamp.
+    /// Builds the control batch that holds this marker, with `now_ms` as its timestamp.
     pub fn to_batch(
         &self,
         producer_id: i64,
@@ -56,8 +56,8 @@ impl TransactionMarker {
             .build()
     }
 
-    /// Reads the marker from a whole control batch; `None` if the first record is not such a
-    /// marker. Newer versions of key and value may be longer, but begin as these do.
+    /// Reads the marker from a whole control batch. Returns `None` if the first record is not a
+    /// transaction marker. Newer key and value versions may append fields, which are ignored.
     pub fn of_batch(batch: &Bytes) -> Option<Self> {
         let records = BatchRecords::open(batch, batch.len()).ok()?;
         let record = records.iter().next()?.ok()?;

@@ -16,13 +16,13 @@ use crate::compression::Compression;
 pub struct IndexedBatch {
     header: BatchHeader,
     batch: Bytes,
-    /// Where each record begins, and where the last one ends.
+    /// The byte position of each record in `batch`, followed by the end of the last record.
     positions: Vec<u32>,
 }
 
 impl IndexedBatch {
-    /// `None` unless the batch is uncompressed and has a record at each offset. The caller must
-    /// have verified the checksum, since excerpts get a new one.
+    /// Indexes a batch. Returns `None` unless it is uncompressed and has a record at each offset.
+    /// The caller must have verified the checksum, since excerpts get a new one.
     pub fn of(batch: &Bytes) -> Option<Self> {
         let header = BatchHeader::parse(batch).ok()?;
         let is_dense = header.last_offset_delta.checked_add(1) == Some(header.records_count);
@@ -42,8 +42,8 @@ impl IndexedBatch {
         })
     }
 
-    /// The header and the records of a batch with these offsets alone. `None` if they are not all
-    /// in this batch.
+    /// Returns the header and record bytes of a batch that contains only `offsets`, or `None` if
+    /// they are not all in this batch.
     pub fn excerpt(&self, offsets: Range<i64>) -> Option<[Bytes; 2]> {
         let position = |offset: i64| {
             let index = usize::try_from(offset.checked_sub(self.header.base_offset)?).ok()?;

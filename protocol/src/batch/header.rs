@@ -38,7 +38,7 @@ pub(crate) const ATTRIBUTE_LOG_APPEND_TIME: i16 = 0x08;
 pub(crate) const ATTRIBUTE_TRANSACTIONAL: i16 = 0x10;
 pub(crate) const ATTRIBUTE_CONTROL: i16 = 0x20;
 pub(crate) const ATTRIBUTE_DELETE_HORIZON: i16 = 0x40;
-/// Our own bit: marks a Raft entry that carries no records and takes no Kafka offset.
+/// A Streamgauge extension: marks a Raft entry that has no records and takes no Kafka offset.
 pub(crate) const ATTRIBUTE_INTERNAL: i16 = i16::MIN;
 
 /// Whether the producer or the broker sets a record's timestamp (topic config
@@ -49,7 +49,7 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// A parsed batch header; see the drawing above for the fields.
+/// A parsed batch header. The module documentation shows the wire layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
     pub base_offset: i64,
@@ -142,7 +142,7 @@ impl BatchHeader {
 
     /// Size of the whole batch, header included.
     pub fn size_in_bytes(&self) -> usize {
-        // `parse` has refused lengths under 49.
+        // The length is not negative: `parse` rejects lengths under 49.
         self.batch_length.max(0) as usize + LOG_OVERHEAD_BYTES
     }
 
@@ -158,7 +158,7 @@ impl BatchHeader {
         self.last_offset().wrapping_add(1)
     }
 
-    /// The codec of the records. Codes 5 to 7 are unknown.
+    /// The compression codec of the records. Fails for the undefined codes 5 to 7.
     pub fn compression(&self) -> Result<Compression, BatchError> {
         let code = self.attributes & ATTRIBUTE_COMPRESSION_MASK;
         Compression::from_code(code).ok_or(BatchError::UnknownCompression(code))
@@ -182,20 +182,20 @@ impl BatchHeader {
         self.attributes & ATTRIBUTE_CONTROL != 0
     }
 
-    /// With this bit, `base_timestamp` is the time after which compaction may drop the batch's
-    /// tombstones and markers (KIP-534).
+    /// Whether `base_timestamp` is the delete horizon: the time after which compaction may drop the
+    /// batch's tombstones and markers (KIP-534).
     pub fn has_delete_horizon(&self) -> bool {
         self.attributes & ATTRIBUTE_DELETE_HORIZON != 0
     }
 
-    /// Whether this is a Raft entry of our own, without records and without a Kafka offset. Such an
-    /// entry is never sent to a client and never taken from one.
+    /// Whether this is an internal Raft entry, without records and without a Kafka offset. Such an
+    /// entry is never sent to a client or accepted from one.
     pub fn is_internal(&self) -> bool {
         self.attributes & ATTRIBUTE_INTERNAL != 0
     }
 
-    /// How many Raft entries the batch stands for: one, unless it is a gap; see
-    /// [`StampedBatch::gap`](super::StampedBatch::gap).
+    /// The number of Raft entries that the batch represents: one, unless it is a placeholder for
+    /// compacted entries; see [`StampedBatch::gap`](super::StampedBatch::gap).
     pub fn entry_count(&self) -> u32 {
         match self.is_internal() {
             true => u32::try_from(self.base_sequence).map_or(1, |count| count.max(1)),
@@ -203,8 +203,8 @@ impl BatchHeader {
         }
     }
 
-    /// The largest timestamp of the records; -1 if there is no record left, or none has a
-    /// timestamp. (The header of an emptied batch keeps the time that its records had.)
+    /// The largest record timestamp, or -1 if the batch is empty or no record has a timestamp. A
+    /// batch that compaction has emptied keeps its old `max_timestamp`, which is ignored here.
     pub fn largest_timestamp(&self) -> i64 {
         match self.records_count > 0 {
             true => self.max_timestamp,
@@ -244,8 +244,8 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
-/// Parses the header of a batch and checks its checksum, for which the whole batch must be there.
-/// Bytes after the batch are ignored.
+/// Parses the header of a batch and verifies its checksum, which needs the whole batch. Bytes after
+/// the batch are ignored.
 pub fn parse_verified(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::parse(batch)?;
     let body = batch
@@ -258,8 +258,8 @@ pub fn parse_verified(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     Ok(header)
 }
 
-/// Copies `N` bytes from a fixed place of a fixed-size array. Our code names the place, not the
-/// sender, so one out of range is a bug and panics.
+/// Copies `N` bytes at position `at` of a fixed-size array. `at` is never taken from the input, so
+/// a position out of range is a bug and panics.
 fn part<const N: usize, const M: usize>(bytes: &[u8; M], at: usize) -> [u8; N] {
     let mut out = [0; N];
     out.copy_from_slice(&bytes[at..at + N]);

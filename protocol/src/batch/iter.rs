@@ -1,4 +1,4 @@
-//! Iterates over batches that follow each other in a piece of a log or in a message's `records`.
+//! Iterates over consecutive batches in a log slice or in a message's `records` field.
 
 use bytes::Bytes;
 
@@ -6,8 +6,8 @@ use super::{BatchError, BatchHeader};
 
 /// Yields each whole batch with its header, as slices without copies. Ends after the first error.
 ///
-/// A last batch that is cut off yields `Truncated`. A reader of a fetch response stops quietly
-/// there, since brokers cut at a byte limit; a reader of a produce request refuses it.
+/// A truncated last batch yields `Truncated`. In a fetch response, treat that as the end, since
+/// brokers cut at a byte limit. In a produce request, treat it as an error.
 #[derive(Debug, Clone)]
 pub struct BatchIter {
     rest: Bytes,

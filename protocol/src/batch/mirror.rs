@@ -1,4 +1,4 @@
-//! Batches of another cluster, as a mirror stores them.
+//! Rewrites batches from another cluster for storage in a mirror topic.
 
 use bytes::{Bytes, BytesMut};
 
@@ -9,8 +9,8 @@ use super::header::{
 use super::retain::emptied;
 use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, NO_SEQUENCE};
 
-/// The batch without its producer and transaction, whose ids mean nothing in this cluster. The
-/// records are not decompressed. The caller must have verified the checksum.
+/// Clears the batch's producer id, epoch, sequence and transactional flag, which are meaningless in
+/// this cluster. The records are not decompressed. The caller must have verified the checksum.
 pub fn without_producer(batch: Bytes) -> Result<Bytes, BatchError> {
     let original = BatchHeader::parse(&batch)?;
     let header = BatchHeader {

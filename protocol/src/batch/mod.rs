@@ -1,4 +1,4 @@
-//! Record batches, magic 2: parsing, walking, building and checking them.
+//! Record batches, magic 2: parsing, iteration, building and validation.
 
 pub mod builder;
 pub mod control;
@@ -23,7 +23,7 @@ pub use stamped::{GAP_KIND, StampedBatch};
 
 use crate::compression::CompressionError;
 
-/// Why the bytes of a batch are refused.
+/// An error in parsing or building a record batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     #[error("batch needs {needed} bytes, {available} are there")]
@@ -44,7 +44,7 @@ pub enum BatchError {
     TooLarge(usize),
 }
 
-/// Why the records inside a batch are refused.
+/// An error in parsing the records inside a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     #[error("a varint is cut off or longer than its type allows")]

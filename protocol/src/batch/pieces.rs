@@ -1,9 +1,9 @@
-//! Reads a batch that others have written, within the working memory budget.
+//! Reads a batch from a client or another cluster, within the working memory budget.
 //!
-//! A few kilobytes can decompress to hundreds of megabytes. So a large batch is read as a stream,
-//! in pieces of whole records, and takes the memory of its largest record. A first pass measures
-//! that, so that no memory is lacking once the first piece is out. Snappy, and zstd with a large
-//! window, gain nothing from streaming: they are decompressed whole, and then cut.
+//! A few kilobytes can decompress to hundreds of megabytes. So a large batch is streamed in pieces
+//! of whole records, and needs only the memory of its largest record. A first pass measures that
+//! record, so that all memory is reserved before the first piece is returned. Snappy, and zstd with
+//! a large window, gain nothing from streaming: they are decompressed whole, and then split.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
@@ -18,11 +18,11 @@ use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, BatchRecords};
 use crate::compression::{self, Compression, CompressionError, Decoder};
 use crate::memory::{self, BUDGET, Reservation, Shortage, UNRESERVED_BYTES_MAX, Wait};
 
-/// A batch whose records have up to this size is one piece.
+/// A batch whose records decompress to at most this size is returned as one piece.
 pub const WHOLE_BYTES_MAX: usize = 8 << 20;
-/// The size of the pieces of a larger batch. A larger record is a piece of its own.
+/// The target piece size for batches over `WHOLE_BYTES_MAX`. A larger record is a piece by itself.
 const PIECE_BYTES: usize = 1 << 20;
-/// For a decoder's window or blocks, and the pieces in use.
+/// Memory reserved while streaming, for the decoder's window or blocks and the pieces in use.
 const STREAM_BYTES: usize = 16 << 20;
 
 /// Why a batch cannot be read.
@@ -40,23 +40,23 @@ impl<E: Into<BatchError>> From<E> for ReadError {
     }
 }
 
-/// The records of a batch, in order. Drop each piece before asking for the next.
+/// Iterates over a batch in pieces of whole records. Drop each piece before taking the next.
 ///
 /// A piece has the batch's header, but no codec, and its own record count and last offset. The last
 /// piece ends where the batch does, and may be empty.
 pub struct Pieces {
     header: BatchHeader,
-    /// Compressed with `codec`.
+    /// The batch's record bytes, compressed with `codec`.
     block: Bytes,
-    /// The batch's codec while it is streamed.
+    /// The batch's codec if it is streamed, or else `Compression::None`.
     codec: Compression,
-    /// The size of the largest piece of a stream.
+    /// The size of the largest piece if the batch is streamed, or else 0.
     piece_bytes_max: usize,
     memory: Option<Arc<Reservation>>,
     decoder: Option<Decoder<'static>>,
-    /// Decompressed, and not yet in a piece.
+    /// Decompressed bytes that have not yet been returned in a piece.
     rest: Bytes,
-    /// `None` after the last piece.
+    /// The number of records not yet returned. `None` after the last piece.
     records_left: Option<i32>,
 }
 
@@ -82,7 +82,8 @@ impl Pieces {
         }
     }
 
-    /// Like [`Pieces::open`], for a task that holds no reservation and may use its thread for long.
+    /// Like [`Pieces::open`], but awaits memory. The calling task must hold no reservation, and
+    /// must be allowed to occupy its thread for a long time.
     pub async fn open_waiting(batch: &Bytes) -> Result<Pieces, ReadError> {
         let mut memory = BUDGET.nothing();
         loop {
@@ -116,7 +117,8 @@ impl Pieces {
         let mut room = WHOLE_BYTES_MAX;
         loop {
             let next = (2 * room).min(bytes_max);
-            // The last try has all that the budget allows.
+            // Double the buffer size, but try the batch's full share of the budget before exceeding
+            // it.
             room = match next.min(share()) {
                 allowed if allowed > room => allowed,
                 _ => next,
@@ -128,7 +130,7 @@ impl Pieces {
         }
     }
 
-    /// `None` if opening the batch would take long, or would have to wait.
+    /// Opens a batch, or returns `None` if that would take long or have to wait for memory.
     pub(super) fn open_quickly(
         batch: &Bytes,
         bytes_max: usize,
@@ -159,12 +161,12 @@ impl Pieces {
         &self.header
     }
 
-    /// What the batch holds of the budget.
+    /// The number of bytes that this batch has reserved from the memory budget.
     pub fn reserved_bytes(&self) -> usize {
         self.memory.as_ref().map_or(0, |memory| memory.bytes())
     }
 
-    /// Begins again with the first piece.
+    /// Restarts the iteration at the first piece.
     pub fn rewind(&mut self) -> Result<(), BatchError> {
         (self.records_left, self.decoder) = (Some(self.header.records_count), None);
         self.decoder = compression::stream(self.codec, Cursor::new(self.block.clone()))?;
@@ -192,7 +194,7 @@ impl Pieces {
                 (last, end, count) = (end, end + bytes, count + 1);
             }
         }
-        // What is malformed goes into a last piece, whose reader then finds the error.
+        // Return malformed bytes as a last piece, so that iterating over it reports the error.
         let records = match self.rest.get(last..end).and_then(offset_delta_of) {
             Some(delta) if count <= records_left => {
                 header.records_count = count;
@@ -211,7 +213,7 @@ impl Pieces {
         ))
     }
 
-    /// Decompresses until `rest` has so many bytes, or the stream ends.
+    /// Decompresses until `rest` has `bytes` bytes, or the stream ends.
     fn fill(&mut self, bytes: usize) -> Result<(), BatchError> {
         let bytes = bytes.min(self.piece_bytes_max);
         let Some(decoder) = self.decoder.as_mut().filter(|_| self.rest.len() < bytes) else {
@@ -255,7 +257,7 @@ fn parts(batch: &Bytes) -> Result<(BatchHeader, Compression, Bytes), BatchError>
     Ok((header, header.compression()?, block))
 }
 
-/// The records, unless they decompress to more than [`WHOLE_BYTES_MAX`].
+/// Decompresses a block whole. Returns `None` if the output would exceed [`WHOLE_BYTES_MAX`].
 fn small(
     codec: Compression,
     block: &Bytes,
@@ -265,7 +267,8 @@ fn small(
     if codec == Compression::None {
         return Ok(Some(block.clone()));
     }
-    // A larger block is unlikely to fit, and would be decompressed twice.
+    // Try a small block without a reservation first. A larger one is unlikely to fit, and would be
+    // decompressed twice.
     if block.len() <= UNRESERVED_BYTES_MAX / 8
         && let Some(records) = decompress(codec, block, UNRESERVED_BYTES_MAX, bytes_max, memory)?
     {
@@ -281,7 +284,8 @@ fn small(
     )?)
 }
 
-/// `None` if the records need more than `room`, and may have it.
+/// Decompresses `block` into at most `room` bytes. Returns `None` if that is too little and
+/// `bytes_max` allows a retry with more.
 fn decompress(
     codec: Compression,
     block: &[u8],
@@ -299,7 +303,7 @@ fn decompress(
     }
 }
 
-/// The most that one batch may take. The rest of the budget is for the query that reads it.
+/// The most memory that one batch may reserve. The rest is left for the query that reads it.
 fn share() -> usize {
     BUDGET.limit() / 4 * 3
 }
@@ -312,7 +316,8 @@ fn grow(memory: &mut Reservation, bytes: usize) -> Result<(), Shortage> {
     memory::check_allocatable(bytes)
 }
 
-/// Reads a stream to its end. A record counts with the bytes that are there, whatever it claims.
+/// Reads a stream to its end and returns the size of its largest record. It counts the bytes
+/// actually present, so a false length field cannot inflate the result.
 fn largest_record(
     codec: Compression,
     decoder: Decoder<'_>,
@@ -321,7 +326,7 @@ fn largest_record(
     let failed = |error: io::Error| compression::of_decoder(codec, &error);
     let mut stream = BufReader::with_capacity(128 << 10, decoder);
     let (mut total, mut largest) = (0, 0);
-    // The length field of the current record, and the bytes that the record has and lacks.
+    // For the current record: its length field, the bytes read, and the bytes still expected.
     let (mut length, mut read, mut missing) = (Vec::new(), 0, 0);
     loop {
         let mut chunk = stream.fill_buf().map_err(failed)?;

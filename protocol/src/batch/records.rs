@@ -6,9 +6,9 @@
 //! header count varint │ ( key length varint │ key │ value length varint (-1 null) │ value )…
 //! ```
 //!
-//! Varints are zigzag. [`RecordRef`] borrows and parses headers only when asked, for loops over
-//! millions of records; [`RecordView`] owns slices of the same memory. Both keep duplicate header
-//! keys and their order.
+//! Varints are zigzag-encoded. [`RecordRef`] borrows from the batch and parses headers lazily, for
+//! loops over millions of records; [`RecordView`] owns slices of the same memory. Both keep
+//! duplicate header keys and their order.
 
 use bytes::Bytes;
 
@@ -30,7 +30,7 @@ impl BatchRecords {
     /// verified: validation does that, and so do the readers of logs.
     /// An internal frame has no records.
     ///
-    /// The memory is not part of any budget. For batches that clients or other clusters have
+    /// The memory is not reserved from any budget. For batches that clients or other clusters have
     /// written, use [`super::Pieces`].
     pub fn open(batch: &Bytes, decompressed_bytes_max: usize) -> Result<BatchRecords, BatchError> {
         let header = BatchHeader::parse(batch)?;
@@ -67,12 +67,12 @@ impl BatchRecords {
         &self.records
     }
 
-    /// Borrowed records; no allocation per record.
+    /// Iterates over borrowed records, without allocating per record.
     pub fn iter(&self) -> RecordIter<'_> {
         RecordIter::new(&self.header, &self.records)
     }
 
-    /// Records that own slices of the batch's memory, with their headers parsed.
+    /// Iterates over records that own slices of the batch's memory, with their headers parsed.
     pub fn views(&self) -> impl Iterator<Item = Result<RecordView, RecordError>> + '_ {
         self.iter()
             .map(|record| RecordView::of(&self.records, record?))
@@ -136,7 +136,7 @@ pub struct Header<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-/// The headers of a record, each parsed when it is asked for. Ends after the first error.
+/// An iterator that parses a record's headers lazily. Ends after the first error.
 #[derive(Debug, Clone, Copy)]
 pub struct Headers<'a> {
     rest: &'a [u8],
@@ -144,13 +144,13 @@ pub struct Headers<'a> {
 }
 
 impl Headers<'_> {
-    /// How many headers the record says it has. (The iterator's `count` would parse them.)
+    /// The header count stored in the record. Unlike `Iterator::count`, this parses no headers.
     #[inline]
     pub fn declared_count(&self) -> usize {
         self.left.max(0) as usize
     }
 
-    /// All headers, as they are in the record.
+    /// The raw, encoded bytes of all headers.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         self.rest
     }
@@ -184,8 +184,8 @@ impl<'a> Iterator for Headers<'a> {
     }
 }
 
-/// Walks the records of a batch in order and ends after the first error. If there was none, the
-/// count and every length were right, except for headers: these are checked when they are read.
+/// Iterates over the records of a batch, and ends after the first error. It validates the record
+/// count and all lengths except those of headers, which are validated when they are read.
 #[derive(Debug, Clone)]
 pub struct RecordIter<'a> {
     reader: Reader<'a>,
@@ -292,7 +292,7 @@ impl<'a> Iterator for RecordIter<'a> {
     }
 }
 
-/// The size of the record that `bytes` begin with, by its length field and including it.
+/// The size of the first record in `bytes`, read from its length field and including that field.
 pub(super) fn record_bytes(bytes: &[u8]) -> Option<usize> {
     let mut reader = Reader { rest: bytes };
     let length = usize::try_from(reader.varint().ok()?).ok()?;

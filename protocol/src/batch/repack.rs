@@ -1,4 +1,4 @@
-//! Writes a batch anew from its [`Pieces`], and compresses it as a stream.
+//! Rewrites a batch from its [`Pieces`], with streaming compression.
 
 use std::io::{self, Write};
 
@@ -13,7 +13,7 @@ use crate::compression::{self, Compression, Encoder};
 use crate::memory::{BUDGET, Reservation, Shortage, UNRESERVED_BYTES_MAX};
 use crate::varint;
 
-/// Like [`super::retain::retain`].
+/// Like [`super::retain::retain`], but streams the records from `pieces`.
 pub fn retain(
     pieces: Pieces,
     delete_horizon_ms: Option<i64>,
@@ -28,7 +28,7 @@ pub fn retain(
     filter(pieces, header, |_| is_kept.next() == Some(&true))
 }
 
-/// The batch without its first `skipped` offsets.
+/// Rewrites the batch without its first `skipped` offsets.
 pub fn suffix(pieces: Pieces, skipped: i32) -> Result<Bytes, ReadError> {
     let mut header = *pieces.header();
     header.base_offset = header.base_offset.saturating_add(skipped.into());
@@ -40,7 +40,7 @@ pub fn suffix(pieces: Pieces, skipped: i32) -> Result<Bytes, ReadError> {
     filter(pieces, header, |record| record.offset >= header.base_offset)
 }
 
-/// A batch with this header and the records that are kept.
+/// Builds a batch from `header` and the records for which `is_kept` returns true.
 pub(super) fn filter(
     pieces: Pieces,
     mut header: BatchHeader,
@@ -55,7 +55,7 @@ pub(super) fn filter(
             if !is_kept(&record) {
                 continue;
             }
-            // A record can be too large to copy.
+            // Stream the record field by field, because it can be too large to copy.
             put_record_start(&mut fields, &header, &record);
             for part in [record.key, record.value] {
                 varint::put_signed(&mut fields, part.map_or(-1, |part| part.len() as i64));
@@ -86,7 +86,7 @@ pub(super) struct BlockWriter {
     encoder: io::BufWriter<Encoder<Block>>,
 }
 
-/// Compressed records. Past `bytes_max`, they are only counted.
+/// A buffer of compressed records. Beyond `bytes_max`, writes only increase `length`.
 pub(super) struct Block {
     pub bytes: Vec<u8>,
     pub length: usize,
@@ -134,7 +134,7 @@ impl Write for Block {
         if self.length > self.bytes_max {
             return Ok(bytes.len());
         }
-        // The buffer grows by doubling, and is then copied into the batch.
+        // Reserve three times the length: the buffer doubles, and is later copied into the batch.
         if self.length > self.bytes.capacity().max(2 * UNRESERVED_BYTES_MAX)
             && let Ok(memory) = &mut self.memory
             && let Err(shortage) = memory.try_grow_to(3 * self.length)

@@ -1,5 +1,5 @@
-//! What compaction leaves of a batch. Offsets, producer and epoch stay as they were; only records
-//! go, and their offsets with them (Kafka's `MemoryRecords.filterTo`).
+//! Removes records from a batch for compaction (Kafka's `MemoryRecords.filterTo`). The remaining
+//! records keep their offsets, and the batch keeps its producer and epoch.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -12,8 +12,8 @@ use super::{BatchError, BatchRecords, RecordRef};
 use crate::compression::Compression;
 use crate::varint;
 
-/// Writes the batch anew with the records for which `is_kept` says so, by their place in the batch.
-/// With `delete_horizon_ms`, the batch says from when on its deletions may go (KIP-534).
+/// Rewrites the batch with the records whose entry in `is_kept` is true. `delete_horizon_ms` sets
+/// the time from which compaction may remove the batch's tombstones (KIP-534).
 ///
 /// Errors: the batch's records cannot be read or compressed.
 pub fn retain(
@@ -46,7 +46,7 @@ pub fn retain(
     assemble(header, codec, None, &records)
 }
 
-/// The batch without any record: it still says what its producer had written.
+/// Builds a batch without records that keeps the offsets and producer state of `header`.
 pub fn emptied(header: &BatchHeader) -> Result<Bytes, BatchError> {
     let header = BatchHeader {
         attributes: header.attributes & !ATTRIBUTE_DELETE_HORIZON,
@@ -57,8 +57,8 @@ pub fn emptied(header: &BatchHeader) -> Result<Bytes, BatchError> {
     assemble(header, Compression::None, None, &[])
 }
 
-/// The batch as if it had been written outside of a transaction. Once the transaction has ended,
-/// readers then need no marker for it.
+/// Copies the batch with its transactional flag cleared. Once the transaction has ended, this lets
+/// readers consume the batch without the transaction marker.
 pub fn without_transaction(batch: &[u8]) -> Result<Bytes, BatchError> {
     let mut header = BatchHeader::parse(batch)?;
     header.attributes &= !ATTRIBUTE_TRANSACTIONAL;
@@ -76,7 +76,7 @@ fn put_record(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) 
     out.put_slice(record.headers.as_bytes());
 }
 
-/// Writes the fields before the key.
+/// Writes the record fields before the key: length, attributes, timestamp and offset deltas.
 pub(super) fn put_record_start(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) {
     let timestamp_delta = record.timestamp.wrapping_sub(header.base_timestamp);
     let offset_delta = record.offset.wrapping_sub(header.base_offset);

@@ -1,4 +1,4 @@
-//! A batch as the leader stamps it: offset and epoch set, records untouched and uncopied.
+//! A batch whose offset and epoch the leader has set, without copying or changing its records.
 //!
 //! ```text
 //! prefix (21 bytes, ours)                        body (a slice of the frame that was received)
@@ -22,10 +22,10 @@ use super::header::{
 };
 use super::{BatchError, TransactionMarker};
 
-/// The kind of a gap; the other kinds of internal frames belong to whoever writes them.
+/// The kind byte of a gap, a placeholder for compacted entries. Callers define the other kinds.
 pub const GAP_KIND: u8 = 4;
 
-/// A whole batch in two pieces; see the drawing above.
+/// A whole batch, held as a 21-byte prefix and a shared body; see the module documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StampedBatch {
     prefix: [u8; BATCH_PREFIX_BYTES],
@@ -48,9 +48,9 @@ impl StampedBatch {
         Ok(stamped)
     }
 
-    /// Joins the two pieces that [`Self::prefix`] and [`Self::body`] give.
+    /// Rebuilds a batch from the parts that [`Self::prefix`] and [`Self::body`] return.
     ///
-    /// Errors: the two are not one v2 batch.
+    /// Errors: the parts do not form exactly one v2 batch.
     pub fn from_parts(
         prefix: [u8; BATCH_PREFIX_BYTES],
         body: Bytes,
@@ -66,7 +66,7 @@ impl StampedBatch {
         Ok(StampedBatch { prefix, body })
     }
 
-    /// Takes exactly one batch as it is, such as one that was read back or sent by another broker.
+    /// Wraps exactly one batch unchanged, such as one read from the log or sent by another broker.
     pub fn from_bytes(batch: Bytes) -> Result<StampedBatch, BatchError> {
         let header = BatchHeader::parse(&batch)?;
         if header.size_in_bytes() != batch.len() {
@@ -83,17 +83,17 @@ impl StampedBatch {
         })
     }
 
-    /// Makes a frame of our own that takes no Kafka offset: the log's next offset is `next_offset`
-    /// before it and after it.
+    /// Builds an internal frame, a Raft entry that takes no Kafka offset: the log's next offset is
+    /// `next_offset` both before and after it.
     ///
     /// Panics if the payload does not fit the 4-byte length field; callers' payloads are small.
     pub fn internal(kind: u8, payload: &[u8], next_offset: i64, leader_epoch: i32) -> StampedBatch {
         Self::without_records(kind, payload, next_offset, leader_epoch, (NO_SEQUENCE, -1))
     }
 
-    /// Makes a frame that stands for `entries` Raft entries of one term that are gone, and for the
-    /// offsets from `base_offset` up to `next_offset` that they had. `None` if these are more than
-    /// 2^31 - 1, or if there are no entries.
+    /// Builds a placeholder frame for `entries` compacted Raft entries of one term, which covered
+    /// the offsets `base_offset..next_offset`. Returns `None` if `entries` is 0, or if there are
+    /// more than 2^31 - 1 entries or offsets.
     pub fn gap(
         entries: u32,
         base_offset: i64,
@@ -159,7 +159,7 @@ impl StampedBatch {
         if !header.is_control() || header.is_internal() {
             return None;
         }
-        // Markers are small and few, so joining the pieces costs next to nothing.
+        // Markers are small and rare, so copying the prefix and body into one buffer is cheap.
         TransactionMarker::of_batch(&[&self.prefix, &self.body[..]].concat().into())
     }
 
@@ -176,22 +176,22 @@ impl StampedBatch {
     pub fn header(&self) -> BatchHeader {
         match BatchHeader::parse_parts(&self.prefix, &self.body) {
             Ok(header) => header,
-            // Every constructor has parsed these very bytes.
+            // Every constructor ensures that these bytes are a valid header.
             Err(error) => unreachable!("stamped batch lost its header: {error}"),
         }
     }
 
-    /// The two pieces to write one after the other.
+    /// The prefix and the body, in write order.
     pub fn as_slices(&self) -> [&[u8]; 2] {
         [&self.prefix, &self.body]
     }
 
-    /// The first 21 bytes, those that the batch's own checksum does not cover.
+    /// The first 21 bytes, which the batch's checksum does not cover.
     pub fn prefix(&self) -> &[u8; BATCH_PREFIX_BYTES] {
         &self.prefix
     }
 
-    /// The bytes from 21 on; shares memory with the frame that they came in.
+    /// The bytes after the 21-byte prefix. They share memory with the received frame.
     pub fn body(&self) -> &Bytes {
         &self.body
     }
@@ -206,7 +206,7 @@ impl StampedBatch {
         self.header().verify_crc(&self.body)
     }
 
-    /// Copies both pieces into one.
+    /// Copies the prefix and the body into one buffer.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.len());
         out.extend_from_slice(&self.prefix);

@@ -1,4 +1,4 @@
-//! Checks a producer's batch before the broker takes it (Kafka's `LogValidator` and
+//! Validates a producer's batch before the broker appends it (Kafka's `LogValidator` and
 //! `UnifiedLog.analyzeAndValidateRecords`).
 
 use std::collections::BTreeMap;
@@ -18,25 +18,25 @@ use crate::memory::{Shortage, Wait};
 
 /// First Produce version whose batches may use zstd (KIP-110).
 const PRODUCE_ZSTD_VERSION_MIN: i16 = 7;
-/// How far a batch may unpack, as a multiple of the largest batch allowed. This limit is our own:
-/// it stops bombs and leaves real data alone.
+/// The maximum decompressed size of a batch, as a multiple of `max.message.bytes`. Kafka has no
+/// such limit. It stops decompression bombs, and real data stays below it.
 const UNPACK_RATIO_MAX: usize = 128;
-/// No batch is unpacked further than this, whatever the topic allows: whoever reads accepted
-/// batches may have to unpack this much.
+/// The maximum decompressed size of a batch, whatever the topic allows. Any reader of accepted
+/// batches may have to decompress this much.
 pub const UNPACK_BYTES_MAX: usize = 512 << 20;
-/// Most records that an answer names as wrong; it names the first ones. A small batch can unpack to
-/// millions of records, and naming one takes more memory than the record did.
+/// The maximum number of record errors in a response; only the first are listed. A small batch can
+/// decompress to millions of records, and an error takes more memory than its record.
 pub const RECORD_ERRORS_MAX: usize = 100;
 
 /// The settings of a topic, and the request's version, that decide which batches are accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValidationRules {
-    /// `max.message.bytes`: largest batch.
+    /// `max.message.bytes`: the maximum size of a batch.
     pub batch_bytes_max: usize,
     /// `compression.type`: `None` for `producer`, which keeps the codec of each batch.
     pub compression: Option<Compression>,
-    /// `compression.gzip.level` or `compression.zstd.level`, whichever goes with `compression`.
-    /// `None`: the codec's own.
+    /// `compression.gzip.level` or `compression.zstd.level`, whichever matches `compression`.
+    /// `None` selects the codec's default.
     pub compression_level: Option<i32>,
     /// `message.timestamp.type`
     pub timestamp_type: TimestampType,
@@ -50,7 +50,7 @@ pub struct ValidationRules {
     pub produce_version: i16,
 }
 
-/// A batch that may be appended, rewritten where the topic's settings ask for it.
+/// A batch that may be appended, rewritten if the topic's settings require it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidatedBatch {
     pub batch: Bytes,
@@ -81,7 +81,7 @@ pub enum ValidationError {
 }
 
 impl ValidationError {
-    /// The code for the partition's answer.
+    /// The error code for the partition in the Produce response.
     pub fn code(&self) -> ErrorCode {
         match self {
             ValidationError::TooLarge { .. } => ErrorCode::MessageTooLarge,
@@ -94,8 +94,8 @@ impl ValidationError {
         }
     }
 
-    /// Records at fault, by their index in the batch, with what to tell the producer (KIP-467). At
-    /// most [`RECORD_ERRORS_MAX`].
+    /// The error message for each invalid record, by its index in the batch (KIP-467). At most
+    /// [`RECORD_ERRORS_MAX`] entries.
     pub fn record_errors(&self) -> Option<&BTreeMap<i32, String>> {
         match self {
             ValidationError::MissingKeys { records } | ValidationError::Timestamps { records } => {
@@ -106,8 +106,8 @@ impl ValidationError {
     }
 }
 
-/// Checks one batch. The caller has made sure that the request's `records` field holds no other.
-/// A lack of memory makes it invalid; [`validate_waiting`] tells the two apart.
+/// Validates one batch. The caller must ensure that it is the only one in the `records` field. A
+/// memory shortage is reported as `Invalid`; [`validate_waiting`] reports it separately.
 pub fn validate(
     batch: Bytes,
     rules: &ValidationRules,
@@ -117,7 +117,8 @@ pub fn validate(
         .unwrap_or_else(|shortage| Err(ValidationError::Invalid(shortage.to_string())))
 }
 
-/// Like [`validate`]. The outer error says that there is no memory to find out.
+/// Like [`validate`], but waits for memory according to `wait`. The outer error means that there
+/// was not enough memory to validate the batch.
 pub fn validate_waiting(
     batch: &Bytes,
     rules: &ValidationRules,
@@ -184,7 +185,7 @@ fn unpacked_bytes_max(rules: &ValidationRules) -> usize {
     bytes.min(UNPACK_BYTES_MAX)
 }
 
-/// Checks what needs no decompression.
+/// Runs the checks that need no decompression: size, checksum, header fields and codec.
 fn check_frame(batch: &Bytes, rules: &ValidationRules) -> Result<(), ValidationError> {
     if batch.len() > rules.batch_bytes_max {
         return Err(ValidationError::TooLarge {
@@ -219,8 +220,8 @@ fn accept(
     let (max_timestamp, max_delta) = checked.map_err(Fault::Invalid)?;
 
     let append_time = rules.timestamp_type == TimestampType::LogAppendTime;
-    // With append time all records have the same timestamp; the last one counts as the record that
-    // has the greatest.
+    // With LogAppendTime, all records have the same timestamp. Report the last record as the one
+    // with the maximum timestamp.
     let (max_timestamp, max_delta) = if append_time {
         (now_ms, header.last_offset_delta)
     } else {
@@ -264,8 +265,7 @@ fn accept(
     })
 }
 
-/// Copies a whole batch with another timestamp type and maximum timestamp, and the checksum that
-/// goes with them.
+/// Copies a whole batch with a new timestamp type and maximum timestamp, and updates the checksum.
 pub fn with_timestamps(
     batch: &Bytes,
     timestamp_type: TimestampType,
@@ -325,8 +325,8 @@ fn check_header(header: &BatchHeader, bytes: usize) -> Result<(), ValidationErro
     Ok(())
 }
 
-/// Walks every record. Returns the greatest timestamp and the offset delta of the first record that
-/// has it.
+/// Validates every record. Returns the greatest timestamp and the offset delta of the first record
+/// that has it.
 fn check_records(
     pieces: &mut Pieces,
     rules: &ValidationRules,
@@ -341,8 +341,8 @@ fn check_records(
     let mut indexes = 0i32..;
     for piece in pieces {
         let piece = piece.map_err(ValidationError::Corrupt)?;
-        // The producer's base offset means nothing here; with 0, a record's offset is its delta.
-        // Attributes of 0 mean CreateTime, since the producer's timestamps are to be checked.
+        // Use base offset 0 instead of the producer's, so that a record's offset is its delta. Use
+        // attributes 0 (CreateTime), so that the producer's timestamps are checked.
         let plain = BatchHeader {
             base_offset: 0,
             attributes: 0,
@@ -366,7 +366,7 @@ fn check_records(
                 );
             }
             let timestamp = record.timestamp;
-            // -1 is "no timestamp", which Kafka lets pass.
+            // -1 means "no timestamp", which Kafka accepts.
             let timely = timestamp == -1 || (oldest..=newest).contains(&timestamp);
             if check_times && !timely && untimely.len() < RECORD_ERRORS_MAX {
                 untimely.insert(

@@ -1,5 +1,5 @@
-//! Walks a message's body before the message crate decodes it, and checks that every length fits
-//! the bytes that are there.
+//! Length validation: walks a message body before the `kafka_protocol` crate decodes it, and checks
+//! that every length fits in the remaining bytes.
 //!
 //! The crate calls `Vec::with_capacity` with the count from the wire, so eight hostile bytes would
 //! abort the process. After this walk, decoding allocates no more than a small multiple of the
@@ -19,22 +19,22 @@ use crate::varint;
 use crate::versions::Api;
 use schema::{Field, Kind, array, blob, fixed, numbers, text, texts};
 
-/// Most array elements and tagged fields, taken together, that one request may have.
+/// The maximum total number of array elements and tagged fields in one request.
 pub const ELEMENTS_MAX: usize = 250_000;
-/// Unknown tagged fields, as newer clients send them, that a request of any size may have.
+/// The number of unknown tagged fields (from newer clients) allowed in a request of any size.
 const UNKNOWN_TAGS_FREE: usize = 64;
-/// Bytes of the request's body for each further unknown tagged field. The message crate keeps these
-/// fields in a map whose first entry takes a node of 408 bytes, which would be the greatest
-/// multiple of all. A partition in a Fetch request is longer than this, so newer clients may add a
-/// field to each.
+/// A request may have one more unknown tagged field per this many body bytes. `kafka_protocol`
+/// stores them in a map whose first entry allocates 408 bytes, the worst memory amplification of
+/// any field. A partition in a Fetch request is longer than this, so newer clients may add a field
+/// to each.
 const UNKNOWN_TAG_BODY_BYTES: usize = 16;
 
-/// Most memory that decoding one response may allocate. Texts and records are slices of the frame
-/// and do not count. This is enough for about a million partitions, topics or config entries.
+/// The most memory that decoding one response may allocate. Strings and records are slices of the
+/// frame and do not count. This is enough for about a million partitions, topics or config entries.
 pub const RESPONSE_MEMORY_BYTES_MAX: usize = 256 << 20;
 /// Upper bound on the size of a decoded structure, apart from untagged structures that it embeds.
 const STRUCTURE_MEMORY_BYTES: usize = 256;
-/// One node of the map in which the message crate keeps unknown tagged fields.
+/// The size of one node of the map in which `kafka_protocol` stores unknown tagged fields.
 const UNKNOWN_TAG_MEMORY_BYTES: usize = 408;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -59,8 +59,8 @@ pub enum GuardError {
     NoLayout(i16),
 }
 
-/// Checks the body of a request. `version` is the one on the wire; the caller has made sure that it
-/// is served.
+/// Validates the lengths in a request body. `version` is the version from the request header. The
+/// caller must have checked that it is supported.
 pub fn check_request(api: &Api, version: i16, body: &[u8]) -> Result<(), GuardError> {
     let fields = schema::fields(api.key).ok_or(GuardError::NoLayout(api.key))?;
     let mut walk = Walk {
@@ -86,7 +86,8 @@ pub fn check_response(api: &Api, version: i16, body: &[u8]) -> Result<usize, Gua
     Ok(RESPONSE_MEMORY_BYTES_MAX - walk.budget.memory_bytes)
 }
 
-/// Checks a consumer's subscription after its version (0 to 3). Responses carry it as opaque bytes.
+/// Validates a consumer's subscription, which responses carry as opaque bytes. `body` starts after
+/// the version field (0 to 3).
 pub fn check_subscription(version: i16, body: &[u8]) -> Result<(), GuardError> {
     const FIELDS: &[Field] = &[
         texts(),                   // topics
@@ -135,17 +136,17 @@ struct Walk<'a> {
     rest: &'a [u8],
 }
 
-/// What the rest of a message may still contain.
+/// The limits that remain for the rest of a message.
 struct Budget {
     elements: usize,
     unknown_tags: usize,
     memory_bytes: usize,
-    /// Applies to each text.
+    /// The maximum length of each string.
     text_bytes_max: i64,
 }
 
 impl Budget {
-    /// Only memory limits a response: it may list a whole cluster, or hold a long config value.
+    /// A response is limited only by memory: it may list a whole cluster, or a long config value.
     const RESPONSE: Budget = Budget {
         elements: usize::MAX,
         unknown_tags: usize::MAX,
@@ -158,7 +159,7 @@ impl Budget {
             elements: ELEMENTS_MAX,
             unknown_tags: UNKNOWN_TAGS_FREE + body.len() / UNKNOWN_TAG_BODY_BYTES,
             memory_bytes: usize::MAX,
-            // Kafka has no longer texts, although the compact encoding could express them.
+            // Kafka's limit on strings, although the compact encoding could express longer ones.
             text_bytes_max: i64::from(i16::MAX),
         }
     }
@@ -183,7 +184,7 @@ impl Budget {
 }
 
 impl Walk<'_> {
-    /// The schema limits the depth of the recursion, whatever the bytes say.
+    /// Validates a structure. The recursion depth is bounded by the schema, not by the input.
     fn structure(&mut self, fields: &'static [Field]) -> Result<(), GuardError> {
         for field in fields {
             if field.tag.is_none() && field.is_in(self.version) {
@@ -233,7 +234,7 @@ impl Walk<'_> {
             }
             Kind::NullableStructure(fields) => match i8::from_be_bytes(self.take()?) {
                 1 => self.structure(fields),
-                // Unlike Kafka, the message crate reads every other marker as null.
+                // Unlike Kafka, `kafka_protocol` reads any marker other than 1 as null.
                 _ => Ok(()),
             },
         }
@@ -271,7 +272,8 @@ impl Walk<'_> {
                 .rest
                 .split_at_checked(size as usize)
                 .ok_or(GuardError::Length(i64::from(size)))?;
-            // The decoder reads known tags by their type and ignores the size, so both must agree.
+            // The decoder reads a known tag by its type and ignores its size field, so check that
+            // the value has exactly that size.
             if let Some(field) = fields
                 .iter()
                 .find(|field| field.tag == Some(tag) && field.is_in(self.version))
@@ -289,7 +291,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// The length of bytes and arrays.
+    /// Reads the length prefix of a bytes field or an array. Null is -1.
     fn length(&mut self) -> Result<i64, GuardError> {
         if self.flexible {
             self.compact()

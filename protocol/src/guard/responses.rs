@@ -1,7 +1,7 @@
 //! The layout of every response, in wire order, in the versions that are served.
 //!
-//! The fields are those of the message crate's structs, in the same order. Only sizes matter, so
-//! `I8` also stands for a boolean, and `I64` for a float.
+//! The fields match those of the `kafka_protocol` structs, in the same order. Only sizes matter, so
+//! `I8` is also used for a boolean, and `I64` for a float.
 
 use super::schema::{Field, array, blob, fixed, nullable, numbers, structure, text, texts};
 

@@ -12,17 +12,17 @@ pub(super) struct Field {
 }
 
 pub(super) enum Kind {
-    /// A number, boolean or UUID of so many bytes.
+    /// A number, boolean or UUID, with its size in bytes.
     Fixed(usize),
     Text,
     /// Bytes or records.
     Blob,
     Array(&'static [Field]),
     Texts,
-    /// An array of numbers of so many bytes each.
+    /// An array of numbers, with the size of each in bytes.
     Numbers(usize),
     Structure(&'static [Field]),
-    /// A structure after a byte that is 1, or else null.
+    /// A nullable structure, preceded by a marker byte: 1 if it is present, anything else if null.
     NullableStructure(&'static [Field]),
 }
 
@@ -115,7 +115,7 @@ pub(super) fn fields(api_key: i16) -> Option<&'static [Field]> {
         90 => DESCRIBE_SHARE_GROUP_OFFSETS,
         91 => ALTER_SHARE_GROUP_OFFSETS,
         92 => DELETE_SHARE_GROUP_OFFSETS,
-        // An API of our own, see `versions::MONITORING`.
+        // Streamgauge's own API; see `versions::MONITORING`.
         0x5347 => MONITORING,
         _ => return None,
     })
@@ -759,8 +759,9 @@ const SHARE_ACKNOWLEDGE: &[Field] = &[
     array(SHARE_TOPIC),
 ];
 
-/// A member may send an acknowledge type for each record that it holds. So that array of bytes is
-/// checked as a blob, which has the same encoding and does not count against the limit on elements.
+/// A share group member may send an acknowledge type for each record that it holds. So
+/// `acknowledge_types` is validated as a blob: the encoding is the same, but a blob does not count
+/// against the element limit.
 const SHARE_TOPIC: &[Field] = &[
     fixed(16), // topic_id
     array(&[

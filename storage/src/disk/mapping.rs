@@ -1,7 +1,7 @@
 //! A file that is mapped into memory.
 //!
-//! The kernel kills a process (SIGBUS) that touches a page which it cannot read from the disk. So a
-//! mapping hands out bytes only after the kernel has said that they are in memory.
+//! Accessing a mapped page that cannot be read from disk kills the process with SIGBUS. So a
+//! mapping returns bytes only after the kernel has confirmed that they are in memory.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use memmap2::Mmap;
 
-/// Pages asked about in one system call.
+/// The number of pages checked in one `mincore` call.
 const PAGES_AT_ONCE: usize = 256;
 
 pub struct Mapping {
@@ -36,11 +36,11 @@ impl Mapping {
         self.map.len() as u64 >= position
     }
 
-    /// Brings a range into memory, and returns the file from its first byte to the range's end.
-    /// Only ranges that were loaded may be touched.
+    /// Loads `range` into memory, and returns the file from its first byte to the range's end. The
+    /// caller may access only ranges that have been loaded.
     ///
-    /// `None` if a page cannot be read, or if the system cannot tell. A plain read then gets the
-    /// bytes or the error.
+    /// Returns `None` if a page cannot be read, or if the system does not support this. The caller
+    /// then falls back to a plain read, which returns the bytes or the error.
     pub(crate) fn load(&self, range: Range<usize>) -> Option<Bytes> {
         let end = range.end;
         (self.reaches(end as u64) && self.populate(range)).then(|| self.bytes.slice(..end))
@@ -53,20 +53,20 @@ impl Mapping {
     }
 
     fn is_resident(&self, range: Range<usize>) -> bool {
-        // SAFETY: the call only returns a number.
+        // SAFETY: `sysconf` takes no pointers and only returns a number.
         let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
         let pages = &self.map[range.start - range.start % page_bytes..range.end];
         let mut states = [0_u8; PAGES_AT_ONCE];
         pages.chunks(PAGES_AT_ONCE * page_bytes).all(|pages| {
             let states = &mut states[..pages.len().div_ceil(page_bytes)];
             let (from, into) = (pages.as_ptr().cast_mut(), states.as_mut_ptr());
-            // SAFETY: the kernel does not touch the pages, and writes one state for each of them.
+            // SAFETY: `mincore` does not access the pages, and `states` has one byte for each.
             let result = unsafe { libc::mincore(from.cast(), pages.len(), into.cast()) };
             result == 0 && states.iter().all(|state| state & 1 == 1)
         })
     }
 
-    /// Linux has this call since 5.14.
+    /// Faults in the pages with `MADV_POPULATE_READ` (Linux 5.14 or later). False on failure.
     #[cfg(target_os = "linux")]
     fn populate(&self, range: Range<usize>) -> bool {
         let advice = memmap2::Advice::PopulateRead;

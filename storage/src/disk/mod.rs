@@ -1,4 +1,4 @@
-//! The log reaches its files only through these traits.
+//! File system traits. The log accesses its files only through them.
 //!
 //! There are two implementations: [`real::RealDisk`] and, for tests and the simulator,
 //! [`sim::SimDisk`], which keeps everything in memory, loses what was not synced when it "crashes",
@@ -16,12 +16,12 @@ use std::sync::Arc;
 
 pub use mapping::Mapping;
 
-/// A directory tree.
+/// The file system operations that the log uses.
 pub trait Disk: Send + Sync {
     /// Opens a file that exists, for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Creates a file, or empties the one that is there.
+    /// Creates a file, or truncates an existing one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
     fn exists(&self, path: &Path) -> io::Result<bool>;
@@ -31,7 +31,7 @@ pub trait Disk: Send + Sync {
 
     fn create_dir_all(&self, directory: &Path) -> io::Result<()>;
 
-    /// Replaces `to` if it exists.
+    /// Renames `from`, replacing `to` if it exists.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     fn remove_file(&self, path: &Path) -> io::Result<()>;
@@ -41,7 +41,7 @@ pub trait Disk: Send + Sync {
     /// Makes the creations, renames and removals in a directory durable.
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
 
-    /// Whether reading may have to wait for a device; then it belongs on a thread that may block.
+    /// Whether reads can block on a device. If so, run them on a thread that may block.
     fn reads_may_wait(&self) -> bool {
         true
     }
@@ -58,7 +58,7 @@ pub trait DiskFile: Send + Sync {
     /// Fills `buffer` from `position`; fails with `UnexpectedEof` if the file ends before.
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// A hint that these bytes are about to be read, so that the device can begin with them.
+    /// Hints that these bytes will be read soon, so that the system can prefetch them.
     fn will_read(&self, _position: u64, _bytes: u64) {}
 
     /// Writes all slices one after another from `position`. After an error, any part of them may
@@ -70,14 +70,14 @@ pub trait DiskFile: Send + Sync {
     /// Makes the file's bytes and length durable.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Maps the file's first `len` bytes into memory; `None` where that is not possible. The file
-    /// may be shorter: bytes past its end must not be touched until it has grown that far. A mapped
-    /// file must not shrink below what may be touched.
+    /// Maps the file's first `len` bytes into memory, or returns `None` if that is not possible. If
+    /// the file is shorter, bytes past its end must not be accessed until it has grown that far. A
+    /// mapped file must not be truncated below any byte that may still be accessed.
     fn map(&self, len: u64) -> Option<Mapping>;
 }
 
-/// Writes a part of a file again, so that the next sync covers it. Linux marks pages clean when
-/// their writeback fails: they can still be read, even by the next process, but are never synced.
+/// Rewrites a range of a file, so that the next sync covers it. Linux marks pages clean when their
+/// writeback fails: they can still be read, even by the next process, but are never synced.
 pub(crate) fn rewrite(file: &dyn DiskFile, range: std::ops::Range<u64>) -> io::Result<()> {
     const CHUNK_BYTES: usize = 1 << 20;
     for position in range.clone().step_by(CHUNK_BYTES) {

@@ -1,4 +1,4 @@
-//! Files of the operating system.
+//! The `Disk` implementation that uses the operating system's files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -10,7 +10,7 @@ use memmap2::MmapOptions;
 
 use super::{Disk, DiskFile, Mapping};
 
-/// The file system.
+/// The operating system's file system.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct RealDisk;
 
@@ -63,8 +63,8 @@ impl Disk for RealDisk {
 
 pub(super) struct RealFile {
     pub file: File,
-    /// Held during a sync. The kernel reports a lost write to one sync only, but a log and a
-    /// journal's checkpoint must both hear of it.
+    /// Set when a sync fails, and locked during each sync. The kernel reports a lost write to only
+    /// one sync, but both the log and a journal checkpoint must get the error.
     sync_has_failed: Mutex<bool>,
 }
 
@@ -95,7 +95,7 @@ impl DiskFile for RealFile {
     #[cfg(target_os = "linux")]
     fn will_read(&self, position: u64, bytes: u64) {
         let (bytes, advice) = (bytes.try_into().ok(), rustix::fs::Advice::WillNeed);
-        // Without the hint, the read only takes longer.
+        // Ignore errors: without the hint, the read is only slower.
         let _ = rustix::fs::fadvise(&self.file, position, bytes, advice);
     }
 
@@ -136,11 +136,11 @@ impl DiskFile for RealFile {
     fn map(&self, len: u64) -> Option<Mapping> {
         let len = usize::try_from(len).ok()?;
         // SAFETY: only this process uses the file, since the data directory is locked. While the
-        // file is mapped, it never shrinks below the published end, and readers touch no byte past
-        // that. Below it, only a truncation writes again: it zeros uncommitted entries, which
-        // readers do not look at.
+        // file is mapped, it never shrinks below the published end, and readers access no byte past
+        // that. Below that end, only a truncation overwrites bytes: it zeros uncommitted entries,
+        // which readers do not access.
         let mapping = unsafe { MmapOptions::new().len(len).map(&self.file) };
-        // Reads still work without address space, and on file systems that map nothing.
+        // If address space or file system support is lacking, callers fall back to plain reads.
         mapping.ok().map(Mapping::new)
     }
 }

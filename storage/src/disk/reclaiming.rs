@@ -2,12 +2,12 @@
 //!
 //! A file system frees a removed file's blocks and cached pages when its last handle is closed,
 //! which takes tenths of a second for a gigabyte. So a large file is opened before it is removed,
-//! and the thread closes that handle later. The name goes at once. Nothing is left to tidy up after
-//! a crash, and a new file of the same name is never in danger.
+//! and the thread closes that handle later. The file is unlinked immediately, so a crash leaves
+//! nothing to clean up, and a new file of the same name is unaffected.
 //!
-//! Freeing a file at once also holds up the syncs of other files. So the thread shortens it step by
-//! step, if nobody has it any more. It knows that from a shared lock that every handle takes, and
-//! that lasts as long as the handle's mappings do.
+//! Freeing a whole file at once also delays the syncs of other files. So the thread truncates it in
+//! steps, provided that it is no longer open elsewhere. To detect that, every handle takes a shared
+//! file lock, which lasts as long as the handle's mappings do.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,20 +20,21 @@ use std::time::{Duration, Instant};
 use super::real::{RealDisk, RealFile};
 use super::{Disk, DiskFile};
 
-/// Smaller files are freed by whoever removes them.
+/// The minimum size of a file that is freed in the background. Smaller ones are freed on removal.
 const LARGE_BYTES: u64 = 4 * 1024 * 1024;
 
-/// So are files that find this many others waiting.
+/// The capacity of the reclaim thread's queue. When it is full, files are freed on removal.
 const WAITING_FILES_MAX: usize = 512;
 
-/// Time for readers to drop their handles and mappings, so that none of them holds the last one.
+/// The delay before reclaiming a file, so that readers can drop their handles and mappings.
+/// Otherwise a reader could close the last handle, and bear the cost of freeing the file.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// A step holds up the disk about as long as a sync does.
+/// The bytes freed by one truncation step, which stalls the disk about as long as a sync.
 const STEP_BYTES: u64 = 512 * 1024;
 
-/// Files are freed at once if they have waited this long, or if less than one such part of the
-/// disk is free.
+/// A file is freed without throttling once it has waited this long, or if less than `1 /
+/// FREE_ONE_IN` of the disk is free.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 const FREE_ONE_IN: u64 = 10;
 
@@ -42,7 +43,7 @@ pub struct ReclaimingDisk {
 }
 
 impl ReclaimingDisk {
-    /// Starts the thread, which ends after the disk is dropped.
+    /// Starts the reclaim thread, which exits after this disk is dropped.
     pub fn start() -> io::Result<Self> {
         let (removed, waiting) = sync_channel(WAITING_FILES_MAX);
         std::thread::Builder::new()
@@ -60,7 +61,7 @@ fn reclaim(waiting: &Receiver<(File, Instant)>) {
             removed_at.elapsed() >= WAIT_MAX
                 || space.is_ok_and(|space| space.f_bavail < space.f_blocks / FREE_ONE_IN)
         };
-        // Closing frees whatever is left.
+        // Ignore errors: closing the file frees any remaining blocks.
         drop(shorten(&file, is_urgent));
         if !is_urgent() {
             gently(|| drop(file));
@@ -71,7 +72,7 @@ fn reclaim(waiting: &Receiver<(File, Instant)>) {
 fn shorten(file: &File, is_urgent: impl Fn() -> bool) -> io::Result<()> {
     file.try_lock()?;
     let metadata = file.metadata()?;
-    // A backup may have given the file another name.
+    // Do not truncate a file that still has a hard link, such as one made by a backup.
     if metadata.nlink() == 0 {
         let steps = metadata.blocks() * 512 / STEP_BYTES;
         for step in (0..steps).rev().take_while(|_| !is_urgent()) {
@@ -81,7 +82,7 @@ fn shorten(file: &File, is_urgent: impl Fn() -> bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Leaves the file system to writers for three quarters of the time.
+/// Runs `work`, then sleeps three times as long, so that writers get 75% of the disk's time.
 fn gently<T>(work: impl FnOnce() -> T) -> T {
     let begun = Instant::now();
     let outcome = work();
@@ -91,10 +92,10 @@ fn gently<T>(work: impl FnOnce() -> T) -> T {
 
 fn open_locked(path: &Path, anew: bool) -> io::Result<Arc<dyn DiskFile>> {
     let opened = RealFile::open(path, anew)?;
-    // On a file system without locks, the thread gets none either.
+    // Ignore errors: without file locks, the reclaim thread cannot lock and truncate either.
     drop(opened.file.try_lock_shared());
     match opened.file.metadata()?.nlink() {
-        // The file was removed just now, and the lock may have come too late.
+        // The file was removed after it was opened, so truncation may have begun before the lock.
         0 if !path.try_exists()? => Err(io::ErrorKind::NotFound.into()),
         _ => Ok(Arc::new(opened)),
     }
@@ -114,7 +115,7 @@ impl Disk for ReclaimingDisk {
     fn remove_dir_all(&self, directory: &Path) -> io::Result<()> {
         for entry in fs::read_dir(directory)?.flatten() {
             if entry.metadata().is_ok_and(|file| file.len() >= LARGE_BYTES) {
-                // A file that stays is tried again below.
+                // Ignore errors: `remove_dir_all` below retries any file that remains.
                 drop(self.remove_file(&entry.path()));
             }
         }

@@ -1,10 +1,11 @@
-//! A disk in memory that can lose, tear, refuse and fail, for tests and the simulator.
+//! An in-memory disk that simulates lost and torn writes and I/O errors, for tests and the
+//! simulator.
 //!
 //! Writes and directory changes are visible at once, as through a page cache, and durable only
 //! after a sync. [`SimDisk::crash`] keeps everything that is durable and a random part of the rest:
-//! each sector of 512 bytes has its last content or its durable one, and each name that was made or
-//! removed since the last sync may be there or not. As on Linux, a sync that fails marks its
-//! sectors clean: later syncs skip them until they are written again.
+//! each 512-byte sector has either its latest or its durable content, and each unsynced file
+//! creation or removal may or may not survive. As on Linux, a failed sync marks its sectors clean:
+//! later syncs skip them until they are written again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -13,17 +14,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{Disk, DiskFile, Mapping};
 
-/// Size of the pieces that a disk writes whole or not at all.
+/// The sector size: the unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
 
 /// Failures for the disk to simulate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// Once all files together would exceed this, writes fail after a part of them is written.
+    /// The disk's capacity. A write that would exceed it fails after writing part of its data.
     pub capacity_bytes: Option<u64>,
     pub fail_writes: bool,
     pub fail_syncs: bool,
-    /// Changing a file's length fails.
+    /// Makes `set_len` fail.
     pub fail_set_len: bool,
     pub fail_reads: bool,
     /// The disk "loses power" after this many more writes, syncs and directory changes: all later
@@ -35,7 +36,7 @@ pub struct Faults {
 struct Inode {
     current: Vec<u8>,
     durable: Vec<u8>,
-    /// The number of a sector that cannot be read.
+    /// The index of a sector whose reads fail with EIO.
     lost_sector: Option<usize>,
     /// Sectors that a failed sync has marked clean.
     forgotten: BTreeSet<usize>,
@@ -77,12 +78,12 @@ impl SimDisk {
         Some(capacity.saturating_sub(state.used_bytes()))
     }
 
-    /// Writes, syncs and directory changes so far.
+    /// The number of writes, syncs and directory changes so far.
     pub fn operations(&self) -> u64 {
         self.lock().operations
     }
 
-    /// Flips one bit of a file, on the platter and in the cache.
+    /// Flips one bit of a file, in both its durable and its cached content.
     pub fn flip_bit(&self, path: &Path, bit: usize) {
         let mut state = self.lock();
         if let Some(inode) = state.names.get(path).copied() {
@@ -97,8 +98,8 @@ impl SimDisk {
         }
     }
 
-    /// Loses a file, or a directory with all in it, as a repair of the file system may. Returns the
-    /// function that brings them back.
+    /// Removes a file or a directory tree, as a file system repair may. Returns a closure that
+    /// restores it.
     pub fn lose(&self, path: &Path) -> impl FnOnce() + use<> {
         let mut state = self.lock();
         let is_lost = |name: &PathBuf, _: &mut usize| name.starts_with(path);
@@ -112,7 +113,7 @@ impl SimDisk {
         }
     }
 
-    /// Lets reads of one sector of a file fail with EIO, until the file is emptied.
+    /// Makes reads of one sector of a file fail with EIO, until `create` truncates the file.
     pub fn lose_sector(&self, path: &Path, sector: usize) {
         let mut state = self.lock();
         if let Some(inode) = state.names.get(path).copied() {
@@ -120,9 +121,9 @@ impl SimDisk {
         }
     }
 
-    /// Simulates a sector that was written to the wrong place, maybe in another file, both on the
-    /// platter and in the cache. Its own place holds zeros, as if it had never been written, and
-    /// what was at the wrong place is lost.
+    /// Simulates a misdirected write, in both durable and cached content. The sector `from`
+    /// overwrites the sector `to`, possibly in another file, and is itself zeroed, as if it had
+    /// never been written.
     pub fn misdirect(&self, from: (&Path, usize), to: (&Path, usize)) {
         let mut state = self.lock();
         let inode = |path| state.names.get(path).copied();
@@ -148,8 +149,8 @@ impl SimDisk {
         }
     }
 
-    /// Loses power. A part of what was not synced survives, chosen by `random` (any source of
-    /// numbers). Faults are gone afterwards.
+    /// Simulates a power loss. `random` (any source of numbers) chooses which unsynced changes
+    /// survive. Clears all faults.
     pub fn crash(&self, random: &mut dyn FnMut() -> u64) {
         let mut state = self.lock();
         for inode in &mut state.inodes {
@@ -160,7 +161,7 @@ impl SimDisk {
         }
         let mut names = state.durable_names.clone();
         for (path, inode) in &state.names {
-            // A name that was not synced may have reached the disk anyway.
+            // An unsynced directory entry may have reached the disk anyway.
             if !names.contains_key(path) && random().is_multiple_of(2) {
                 names.insert(path.clone(), *inode);
             }
@@ -170,8 +171,8 @@ impl SimDisk {
                 names.remove(path);
             }
         }
-        // A rename that was not synced may thus leave both names or neither. If it replaced a file,
-        // the old file is back.
+        // An unsynced rename may thus leave both names or neither. If it replaced a file, the old
+        // file is restored.
         state.names = names.clone();
         state.durable_names = names;
         state.faults = Faults::default();
@@ -182,14 +183,14 @@ impl SimDisk {
     }
 }
 
-/// A file whose sectors are each in the old or the new state.
+/// Returns a file's content after a crash: each sector is randomly `durable` or `current`.
 fn torn(durable: &[u8], current: &[u8], random: &mut dyn FnMut() -> u64) -> Vec<u8> {
     if durable == current {
         return current.to_vec();
     }
     let longer = durable.len().max(current.len());
     let shorter = durable.len().min(current.len());
-    // The length, too, may be anything between the two.
+    // The surviving length is also random, between the durable and the current length.
     let len = shorter + (random() as usize) % (longer - shorter + 1);
     let mut survived = vec![0; len];
     for (number, sector) in survived.chunks_mut(SECTOR_BYTES).enumerate() {
@@ -219,7 +220,7 @@ fn not_found(path: &Path) -> io::Error {
 }
 
 impl State {
-    /// Counts a change and fails it if the disk has lost power.
+    /// Counts a mutating operation, and fails it if the disk has lost power.
     fn change(&mut self) -> io::Result<()> {
         self.operations += 1;
         match &mut self.faults.stop_after {
@@ -305,7 +306,8 @@ impl Disk for SimDisk {
         if !state.names.keys().any(|name| name.starts_with(from)) {
             return Err(not_found(from));
         }
-        // A directory has no name of its own here, so its new one is durable at once.
+        // Rename a directory by moving its files. Directories have no entries of their own in this
+        // simulation, so the rename is durable at once.
         let state = &mut *state;
         for names in [&mut state.names, &mut state.durable_names] {
             for (name, inode) in std::mem::take(names) {
@@ -399,14 +401,14 @@ impl DiskFile for SimFile {
             .collect();
         let from = usize::try_from(position).map_err(io::Error::other)?;
         let grown = (from + bytes.len()).saturating_sub(state.inodes[self.inode].current.len());
-        // Writing over what is there takes no space.
+        // Overwriting existing bytes needs no space, so it succeeds on a full disk.
         let full = grown > 0
             && state
                 .faults
                 .capacity_bytes
                 .is_some_and(|capacity| state.used_bytes() + grown as u64 > capacity);
         let failed = powered.is_err() || full || state.faults.fail_writes;
-        // A write that fails may have written a part.
+        // Simulate a partial write: a failed write stores the first half of its bytes.
         let count = if failed { bytes.len() / 2 } else { bytes.len() };
         let Inode {
             current, forgotten, ..

@@ -1,9 +1,9 @@
 //! The Raft hard states of all groups of one shard, in one file.
 //!
-//! A vote or a new term must be durable before others are told of it. At a start, thousands of
-//! groups that each sync a file of their own would take seconds, so all of them write to one file:
-//! records are appended, and one sync covers them. When most of the file is superseded, a new one
-//! is written beside it and renamed over it.
+//! A vote or a new term must be durable before it is sent to peers. At startup, thousands of groups
+//! that each synced their own file would take seconds. So all groups append records to one file,
+//! and one sync covers them. When most of the file is superseded, a new one is written beside it
+//! and renamed over it.
 //!
 //! ```text
 //! raft-state
@@ -14,16 +14,16 @@
 //!           absent if both are 0
 //! ```
 //!
-//! Numbers are big-endian; the checksum covers all that follows it. Only the last record of a group
-//! counts. Flag 1 says that the group is gone, flag 2 that the record belongs to no group.
+//! Numbers are big-endian, and the checksum covers the rest of the record. A group's last record
+//! supersedes its earlier ones. Flag 1 marks a removed group, and flag 2 a record without a group.
 //!
-//! Every record says how much of the file was known to be durable when it was written. After a
-//! sync, and at each opening, a record of no group is written for this alone. When reading finds a
-//! record that is not whole, it looks for whole records after it. If one of them says that the
-//! place was durable, the file is damaged, which is an error. Otherwise the rest was never synced;
-//! a crash may leave any part of it, and it is cut off. (One case cannot be told apart: damage to
-//! what the very last sync made durable, if the record that says so did not reach the disk either.)
-//! A file that is missing or cut is detected by its [`checkpoint`].
+//! Every record stores the file's known durable length at the time it was written. After a sync,
+//! and on opening, a record without a group is written only to store that length. If recovery finds
+//! an invalid record, it searches for valid records after it. If one of them shows that the
+//! position was durable, the file is corrupt, which is an error. Otherwise the rest was never
+//! synced, so a crash may have left any part of it, and it is truncated. (Corruption of the last
+//! synced bytes looks like such a torn tail if the record of that sync was lost too.) A missing or
+//! truncated file is detected by its [`checkpoint`].
 
 pub mod checkpoint;
 
@@ -38,7 +38,7 @@ use crate::error::{Corruption, StorageError};
 use crate::log::{LogStart, SyncTicket};
 use crate::segment::read_whole;
 
-/// The file in the directory of a shard.
+/// The name of the hard state file in a shard's directory.
 pub const FILE_NAME: &str = "raft-state";
 const PREFIX_BYTES: usize = 8;
 const COUNTS_BYTES: usize = 4 * 4;
@@ -46,10 +46,10 @@ const BODY_BYTES_MIN: usize = 8 + 16 + 4 + 1 + 4 * 8 + 1 + COUNTS_BYTES;
 const FLAG_REMOVED: u8 = 1;
 const FLAG_NO_GROUP: u8 = 2;
 
-/// The file is rewritten when it is larger than this and less than a quarter of it counts.
+/// The file is rewritten once it reaches this size and at most a quarter of it is live records.
 const REWRITE_BYTES_MIN: u64 = 1024 * 1024;
 
-/// Identifies a group: a partition of a topic. Another topic of the same name has other keys.
+/// Identifies a Raft group by topic id and partition, so a recreated topic has different keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupKey {
     pub topic_id: [u8; 16],
@@ -61,27 +61,27 @@ pub struct GroupKey {
 pub struct SavedState {
     pub term: u64,
     pub vote: u64,
-    /// A hint, which is limited to the log's entries when the group starts.
+    /// The commit index. It is only a hint, and is clamped to the log when the group starts.
     pub commit: u64,
-    /// The last membership change that `voters` includes.
+    /// The Raft index of the last membership change that `voters` reflects.
     pub conf_index: u64,
-    /// Empty until the state is saved for the first time.
+    /// The Raft ids of the voters. Empty until the state is first saved.
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
     /// Voters of the old membership while it changes to a new one (joint consensus).
     pub voters_outgoing: Vec<u64>,
     pub learners_next: Vec<u64>,
     pub auto_leave: bool,
-    /// The epoch of the last assignment that the group has reached.
+    /// The epoch of the last replica assignment whose membership the group has reached.
     pub settled: u64,
-    /// The epoch of an assignment that did without this replica. Until the group is known to have
-    /// reached it, the memberships in the log are older than this replica and name its former self.
+    /// The epoch of the assignment that excluded this broker's previous replica, or 0. Until the
+    /// group is known to have reached it, memberships in the log refer to that previous replica.
     pub joins_after: u64,
 }
 
 impl SavedState {
-    /// Whether the replica has applied an entry. Its log was durable by then, so a crash cannot
-    /// explain that it is missing.
+    /// Whether the replica has applied an entry. If so, its log was durable, so a missing log
+    /// cannot be the result of a crash.
     pub fn has_progress(&self) -> bool {
         !self.voters.is_empty() && self.commit > LogStart::of_new_partition().index.0
     }
@@ -96,7 +96,7 @@ impl SavedState {
     }
 }
 
-/// True if a shard has this directory, or has lost it.
+/// True if the shard's directory exists, or its checkpoint shows that it once did.
 pub fn has_existed(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
     Ok(disk.exists(directory)? || disk.exists(&checkpoint::path(directory))?)
 }
@@ -109,27 +109,28 @@ pub struct HardStates {
     end: u64,
     /// The end of the last record that has to be durable.
     written: u64,
-    /// Bytes of the records that count.
+    /// The total size of the records that have not been superseded.
     live_bytes: u64,
     states: HashMap<GroupKey, SavedState>,
-    /// How much of the file is durable; raised by the tickets that sync it.
+    /// The number of durable bytes in the file. A `SyncTicket` raises it after its sync.
     durable: Arc<AtomicU64>,
-    /// How much of the file is durable, as its records say.
+    /// The largest durable length that has been recorded in the file itself.
     durable_noted: u64,
     /// The file is rewritten only when it is at least this large. Raised when a rewrite has failed.
     rewrite_bytes_min: u64,
     dirty: bool,
-    /// How much of the file was durable when it got its name. The name is durable once a ticket has
-    /// raised that; until then each ticket syncs it, since an earlier one may still be under way.
+    /// The value of `durable` when the file was opened or renamed. Until `durable` exceeds it, the
+    /// directory entry may not be durable. Each ticket then syncs the directory too, since an
+    /// earlier ticket may still be running.
     named_at: u64,
-    /// The checksum of the first record, which identifies the file to its checkpoint.
+    /// The checksum of the first record, which ties the checkpoint to this version of the file.
     first_crc: Option<u32>,
-    /// True once a group with other voters has a state here. A sole voter needs no checkpoint.
+    /// True once any group here has other voters. Only then is the checkpoint needed.
     has_peers: bool,
 }
 
 impl HardStates {
-    /// Reads the file of a shard's directory, or creates it.
+    /// Opens and recovers the hard state file in a shard's directory, or creates it.
     pub fn open(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self, StorageError> {
         let path = directory.join(FILE_NAME);
         let failed = |error| StorageError::io("open", &path, error);
@@ -192,7 +193,8 @@ impl HardStates {
             opened.file.set_len(opened.end).map_err(failed)?;
         }
         if opened.end > opened.durable_noted {
-            // After a crash of the process alone, the last records may be only in the page cache.
+            // Rewrite and sync the last records: after a process crash, they may be only in the
+            // page cache.
             rewrite(&*opened.file, opened.durable_noted..opened.end).map_err(failed)?;
             opened.file.sync_data().map_err(failed)?;
             opened.durable = Arc::new(AtomicU64::new(opened.end));
@@ -210,7 +212,7 @@ impl HardStates {
         self.states.keys().copied()
     }
 
-    /// Writes a group's state; durable after the next ticket.
+    /// Appends a group's state. It is durable once the next sync ticket has run.
     pub fn put(&mut self, key: GroupKey, state: SavedState) -> Result<(), StorageError> {
         self.write(&encode(self.durable_bytes(), Some(key), Some(&state)))?;
         self.remember(key, Some(state));
@@ -218,7 +220,7 @@ impl HardStates {
         Ok(())
     }
 
-    /// Forgets a group.
+    /// Removes a group's state by appending a removal record.
     pub fn remove(&mut self, key: GroupKey) -> Result<(), StorageError> {
         if !self.states.contains_key(&key) {
             return Ok(());
@@ -252,14 +254,15 @@ impl HardStates {
         self.durable.load(Ordering::Acquire)
     }
 
-    /// Notes in the file how much of it is durable. This needs no sync and may fail: without the
-    /// note, less damage can be told from a torn tail.
+    /// Records the durable length in the file and its checkpoint. This needs no sync and may fail,
+    /// in which case some corruption would look like a torn tail.
     fn note_durable(&mut self) {
         let durable = self.durable_bytes();
         if durable <= self.durable_noted {
             return;
         }
-        // Before its name is durable, a crash may take the whole file.
+        // Write the checkpoint only once the file's directory entry is durable. Until then, a crash
+        // may legitimately lose the whole file.
         if let Some(first_crc) = self.first_crc
             && self.has_peers
             && durable > self.named_at
@@ -293,7 +296,7 @@ impl HardStates {
         let before = match state {
             Some(state) => {
                 self.live_bytes += size(&state);
-                // The partition of a witness is negative.
+                // A negative partition number denotes a witness, which always has peers.
                 self.has_peers |= key.partition < 0 || state.voters.len() > 1;
                 self.states.insert(key, state)
             }
@@ -320,7 +323,7 @@ impl HardStates {
     fn rewrite(&mut self) -> io::Result<()> {
         let path = self.directory.join(FILE_NAME);
         let temporary = path.with_extension("tmp");
-        // The first record differs from that of the old file, whose checkpoint then does not apply.
+        // Make the first record differ from the old file's, so the old checkpoint does not apply.
         let successor = SavedState {
             term: self.first_crc.map_or(0, u64::from),
             ..SavedState::default()
@@ -330,8 +333,7 @@ impl HardStates {
             bytes.extend(encode(0, Some(*key), Some(state)));
         }
         let live_bytes = bytes.len() as u64;
-        // The record is true before anybody can read it: the file is synced before it gets its
-        // name.
+        // Record these bytes as durable in advance, since the file is synced before the rename.
         bytes.extend(encode(live_bytes, None, None));
         let file = self.disk.create(&temporary)?;
         file.write_at(0, &[IoSlice::new(&bytes)])?;
@@ -342,8 +344,7 @@ impl HardStates {
         self.end = bytes.len() as u64;
         self.written = self.end;
         self.live_bytes = live_bytes;
-        // Tickets for the old file may still be under way, so the new file gets a counter of its
-        // own.
+        // Use a new counter, because running tickets of the old file may still raise the old one.
         self.durable = Arc::new(AtomicU64::new(live_bytes));
         self.durable_noted = live_bytes;
         self.dirty = true;
@@ -352,9 +353,9 @@ impl HardStates {
     }
 }
 
-/// Searches the bytes after damage at `position` for a whole record which says that this place was
-/// durable, and returns how much of the file was, according to that record. The bodies hold only
-/// numbers of our own, so no part of one can pass for a record.
+/// Searches the bytes after an invalid record at `position` for a valid record whose durable length
+/// exceeds `position`, and returns that length. Record bodies hold only broker-generated numbers,
+/// so no part of one can be mistaken for a record.
 fn durable_behind(damaged: &[u8], position: u64) -> Option<u64> {
     (1..damaged.len())
         .filter_map(|at| decode(&damaged[at..]))
@@ -376,7 +377,7 @@ fn record_bytes(state: &SavedState) -> usize {
     PREFIX_BYTES + BODY_BYTES_MIN + numbers * 8
 }
 
-/// A record of a group, or of none.
+/// Encodes a record. Without `key`, it belongs to no group; without `state`, it removes the group.
 fn encode(durable: u64, key: Option<GroupKey>, state: Option<&SavedState>) -> Vec<u8> {
     let flags = match (key, state) {
         (None, _) => FLAG_NO_GROUP,
@@ -418,7 +419,7 @@ fn encode(durable: u64, key: Option<GroupKey>, state: Option<&SavedState>) -> Ve
     record
 }
 
-/// A record as it was read.
+/// A decoded record of the hard state file.
 struct Record {
     durable: u64,
     key: Option<GroupKey>,
@@ -426,13 +427,13 @@ struct Record {
     size: usize,
 }
 
-/// The first record of `bytes`; `None` if there is no whole one.
+/// Decodes the first record of `bytes`. Returns `None` if it is incomplete or corrupt.
 fn decode(bytes: &[u8]) -> Option<Record> {
     let mut rest = bytes;
     let crc = u32::from_be_bytes(take(&mut rest)?);
     let covered = rest;
     let length = u32::from_be_bytes(take(&mut rest)?) as usize;
-    // Check the length before the checksum, which would be expensive at every place of a long file.
+    // Check the length before the costly checksum: recovery calls this at every byte position.
     if length < BODY_BYTES_MIN || !(length - BODY_BYTES_MIN).is_multiple_of(8) {
         return None;
     }

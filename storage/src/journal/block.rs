@@ -6,8 +6,8 @@
 //!         length u32, bytes
 //! ```
 //!
-//! Numbers are big-endian. Each block begins a sector, so that the blocks behind a damaged one are
-//! found. A file that begins with "free" holds nothing that is needed.
+//! Numbers are big-endian. Each block starts at a sector boundary, so that blocks after a corrupt
+//! one can be found. A file that starts with "free" holds no data that needs replaying.
 
 use std::ops::Range;
 
@@ -50,23 +50,23 @@ impl Builder {
     }
 }
 
-/// A copy in a block that was read.
+/// One entry of a journal block: a copy of bytes that were appended to a segment.
 pub struct Found<'a> {
     pub log: &'a str,
     pub key: u64,
     pub base_offset: i64,
     pub position: u64,
-    /// Where its bytes are in the block.
+    /// The range of the copied bytes within the block.
     pub bytes: Range<usize>,
 }
 
-/// The size without padding of the block that begins so; `None` if no block does.
+/// The unpadded size of the block with the header `head`, or `None` if that is no block header.
 pub fn size_by_head(head: &[u8]) -> Option<u64> {
     let length = head.strip_prefix(MAGIC)?.get(4..)?.try_get_u64().ok()?;
     length.checked_add(HEAD_BYTES as u64)
 }
 
-/// Takes a block without its padding. `None` if it is damaged.
+/// Iterates over the copies in an unpadded block. Returns `None` if the block is corrupt.
 pub fn copies(block: &[u8]) -> Option<impl Iterator<Item = Found<'_>>> {
     let (crc, mut rest) = (
         block.get(4..)?.try_get_u32().ok()?,

@@ -1,20 +1,23 @@
-//! The journal of a broker makes small appends to many logs durable with one sync.
+//! The journal: a shared write-ahead log that makes small appends to many logs durable with one
+//! sync.
 //!
-//! Logs write their segments as always. Instead of a sync of each segment, the new bytes are copied
-//! into one block of the journal, and only that is synced. After a crash, [`replay`] writes them
-//! into the segments again, before any log is opened.
+//! Logs write their segments as usual. Instead of syncing each segment, the broker copies the new
+//! bytes into one journal block, and syncs only that. After a crash, [`replay`] writes them into
+//! the segments again, before any log is opened.
 //!
-//! Each shard has a handle. It queues a block, and gets a ticket for it. Running a ticket writes
-//! and syncs the queued blocks of all shards, so the syncs do not grow with the number of shards.
+//! Each shard has a journal handle, with which it queues a block and gets a sync ticket. Running a
+//! ticket writes and syncs the queued blocks of all shards, so more shards do not mean more syncs.
 //!
-//! There are two files. One takes blocks, while a *checkpoint* syncs the segments that the other
-//! one stands in for. Then they change places. They are written over in place, so that a sync need
-//! not wait for the file system's own journal. A checkpoint costs a sync for each segment, so a
-//! file that stands in for many segments grows larger first. It also grows during a checkpoint.
+//! The journal has two files. One receives new blocks, while a *checkpoint* syncs the segments that
+//! the other one covers. Then they swap roles. Both are overwritten in place, so that a sync need
+//! not wait for the file system's own journal. A checkpoint costs one sync per segment, so a file
+//! that covers many segments may grow larger first. The current file also keeps growing during a
+//! checkpoint.
 //!
-//! A copy counts only while the directory of its log holds an empty file with the copy's *key* in
-//! its name. A log syncs its segment and changes its key before it does anything but append. So a
-//! copy that counts is always right: old blocks do no harm, and their order does not matter.
+//! A copy is replayed only while its log's directory holds an empty file with the copy's *key* in
+//! its name. Before any change other than an append, a log syncs its segment and changes its key.
+//! So a copy with a current key is always correct: old blocks are harmless, and their order does
+//! not matter.
 
 mod block;
 mod replay;
@@ -35,16 +38,16 @@ pub use replay::{Unrestored, replay, replay_and_remove};
 
 const FILE_NAMES: [&str; 2] = ["journal-0", "journal-1"];
 
-/// A file is due for a checkpoint at this size, unless it stands in for many segments.
+/// The journal file size that triggers a checkpoint, unless the file covers many segments.
 pub const FILE_BYTES: u64 = 16 << 20;
 
-/// A file may grow by [`FILE_BYTES`] for so many segments, which is 256 KiB for each sync.
+/// A file may grow by [`FILE_BYTES`] per this many segments, which is 256 KiB per segment sync.
 const SEGMENTS_PER_FILE: u64 = 64;
 
-/// A file takes no more blocks at so many times [`FILE_BYTES`]. It bounds the work after a crash.
+/// A file's size limit, as a multiple of [`FILE_BYTES`]. It bounds the replay work after a crash.
 const GROWTH_MAX: u64 = 16;
 
-/// A file is also given up at this age, since it keeps deleted segments open.
+/// The file age that triggers a checkpoint, since a journal file keeps deleted segments open.
 const AGE_MS_MAX: u64 = 10_000;
 
 /// Bytes that were appended to a segment.
@@ -57,10 +60,10 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// To write more than this twice would cost more than a sync of the segment does.
+    /// The size limit of a tail. Writing more twice would cost more than syncing the segment.
     const BYTES_MAX: usize = 32 * 1024;
 
-    /// Adds the bytes that follow. `None` if they are too many.
+    /// Appends `slices` to the tail. Returns `None` if it would exceed `BYTES_MAX`.
     pub fn extended(mut self, slices: &[IoSlice<'_>]) -> Option<Self> {
         let more: usize = slices.iter().map(|slice| slice.len()).sum();
         if self.bytes.len() + more > Self::BYTES_MAX {
@@ -73,7 +76,7 @@ impl Tail {
         Some(self)
     }
 
-    /// `None` unless the later bytes follow directly.
+    /// Appends `later`. Returns `None` unless it directly follows this tail and the result fits.
     pub fn joined(self, later: &Self) -> Option<Self> {
         let end = (
             self.key,
@@ -87,13 +90,13 @@ impl Tail {
     }
 }
 
-/// The file that makes the copies with this key count. Opening a log removes files with this
-/// ending, also in versions that know no journal.
+/// The path of the marker file whose existence makes the copies with `key` valid for replay.
+/// Opening a log removes `.tmp` files, even in releases that have no journal.
 pub(crate) fn key_file(log_directory: &Path, key: u64) -> PathBuf {
     log_directory.join(format!("journal-{key:016x}.tmp"))
 }
 
-/// A shard's handle of the journal. It decides, and the tickets that it hands out do the work.
+/// A shard's handle to the journal. It schedules writes and syncs, which its tickets then perform.
 pub struct Journal {
     shared: Arc<Shared>,
 }
@@ -102,9 +105,9 @@ pub(crate) struct Shared {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     file_bytes: u64,
-    /// Never held during a write or a sync.
+    /// This lock is never held during a write or a sync.
     files: Mutex<Files>,
-    /// The number of the last durable block; `None` after a failed sync. The writer holds this.
+    /// The number of the last durable block, or `None` after a failed sync. Locked while writing.
     durable: Mutex<Option<u64>>,
 }
 
@@ -114,25 +117,26 @@ struct Files {
     /// The end of the last block in the current file.
     end: u64,
     first_written_ms: i64,
-    /// The segments that the current file stands in for.
+    /// The segments whose appends the current file covers.
     segments: Segments,
-    /// The blocks that the next write takes, their segments, and the number of the last one.
+    /// The blocks for the next write. The next fields hold their segments and the last one's
+    /// number.
     queued: Vec<Vec<u8>>,
     queued_segments: Segments,
     last_queued: u64,
     is_checkpointing: bool,
     wants_checkpoint: bool,
-    /// See [`Journal::retire`].
+    /// Set after a failed sync, which disables the journal; see [`Journal::retire`].
     is_retired: bool,
 }
 
-/// By key and base offset.
+/// Segment files, keyed by their log's journal key and their base offset.
 type Segments = BTreeMap<(u64, i64), Arc<dyn DiskFile>>;
 
 pub(crate) struct JournalFile {
     file: Arc<dyn DiskFile>,
-    /// The disk has refused a block, or is short of space. No block may follow until a checkpoint
-    /// has emptied the file.
+    /// Set if a block write failed, or the disk is short of space. No more blocks may be written
+    /// until a checkpoint has emptied the file.
     is_spoiled: AtomicBool,
 }
 
@@ -143,7 +147,7 @@ impl JournalFile {
 }
 
 impl Journal {
-    /// Begins an empty journal in a directory that lies beside those of the logs. Call this only
+    /// Creates an empty journal in `directory`, a sibling of the log directories. Call this only
     /// after [`replay`] has restored all logs.
     pub fn create(
         disk: Arc<dyn Disk>,
@@ -193,16 +197,17 @@ impl Journal {
         }
     }
 
-    /// Call this after any failed sync. No file is freed from then on, since it may have the only
-    /// good copy of some bytes. The other shards go on by syncing their segments.
+    /// Disables the journal; call this after any failed sync. No journal file is freed afterwards,
+    /// since it may hold the only good copy of some bytes. Other shards then sync their segments
+    /// directly.
     pub fn retire(&self) {
         let mut files = lock(&self.shared.files);
         files.is_retired = true;
-        // No checkpoint needs them, and they would keep the space of deleted segments.
+        // Close the segments: no checkpoint will sync them, and they would pin deleted files.
         files.segments.clear();
     }
 
-    /// The blocks that are queued may take a file beyond its bound.
+    /// Whether the journal accepts more blocks. Queued blocks may still push a file past its limit.
     pub fn has_room(&self) -> bool {
         let files = lock(&self.shared.files);
         files.end < self.shared.file_bytes.saturating_mul(GROWTH_MAX)
@@ -210,8 +215,9 @@ impl Journal {
             && !files.is_retired
     }
 
-    /// Joins tickets that [fit](SyncTicket::fits_journal) into one. All earlier tickets of their
-    /// logs must have been run. Running the new one also makes all earlier blocks durable.
+    /// Queues one block for `tickets`, which must [fit](SyncTicket::fits_journal), and returns a
+    /// ticket that makes it and all earlier blocks durable. All earlier tickets of their logs must
+    /// have run.
     pub fn write(&mut self, tickets: Vec<SyncTicket>, now_ms: i64) -> SyncTicket {
         let mut block = block::Builder::new();
         let segments = Vec::from_iter(tickets.iter().map(|ticket| {
@@ -231,16 +237,17 @@ impl Journal {
         self.ticket(Vec::new(), step)
     }
 
-    /// Makes the next checkpoint due, so that the space of deleted logs is freed.
+    /// Requests a checkpoint, which closes the segment files and so frees the space of deleted
+    /// logs.
     pub fn release_segments(&mut self) {
         let mut files = lock(&self.shared.files);
         files.wants_checkpoint = files.end > 0 || !files.queued.is_empty();
     }
 
-    /// Empties the files, for a disk that is short of space. One that still stands in for segments
-    /// is emptied by the next checkpoint, which this makes due.
+    /// Truncates the journal files when the disk is short of space. If a file still covers
+    /// segments, this requests a checkpoint, which truncates it later.
     pub fn release_space(&mut self) {
-        // Like the end of a checkpoint, this may fail and needs no sync.
+        // Truncation only saves space, so it may fail and needs no sync.
         let empty = |free: &JournalFile| {
             if !free.file.is_empty().unwrap_or(true) {
                 drop(free.file.set_len(0));
@@ -256,10 +263,12 @@ impl Journal {
         }
     }
 
-    /// Goes on in the other file, if that is due and possible. Returns the ticket that frees the
-    /// last one. Call [`Self::checkpointed`] once it has been run successfully.
+    /// If a checkpoint is due and possible, switches to the other file, and returns a ticket that
+    /// syncs the old file's segments and frees it. Call [`Self::checkpointed`] after the ticket
+    /// succeeds.
     ///
-    /// A write to the last file may still be under way. Its segments are among those to sync.
+    /// A write to the old file may still be in progress. The ticket syncs that write's segments
+    /// too.
     pub fn checkpoint(&mut self, now_ms: i64) -> Option<SyncTicket> {
         let files = &mut *lock(&self.shared.files);
         let growth = (files.segments.len() as u64 / SEGMENTS_PER_FILE).clamp(1, GROWTH_MAX);
@@ -317,11 +326,11 @@ impl Shared {
     }
 }
 
-/// The work of a journal's ticket.
+/// The journal operation that a sync ticket performs.
 pub(crate) enum Step {
-    /// With the number of a block.
+    /// Writes and syncs the queued blocks, unless the block with this number is already durable.
     Write(Arc<Shared>, u64),
-    /// With the size beyond which the file gives its space back.
+    /// Syncs a file's segments, then marks it free, or truncates it if it exceeds this size.
     Free(Arc<JournalFile>, u64),
 }
 

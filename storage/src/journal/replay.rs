@@ -1,4 +1,4 @@
-//! Writes a journal's copies into their segments, after a crash.
+//! Crash recovery: writes the appends that were copied to the journal back to their segments.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
@@ -14,17 +14,18 @@ use crate::error::{Corruption, StorageError, is_loss};
 use crate::log::Log;
 use crate::segment::file_name;
 
-/// The copies that [`replay`] could not write. While there are any, the journal must be kept.
+/// The journal copies that [`replay`] could not write to their segments. While there are any, the
+/// journal must be kept.
 #[derive(Debug, Default)]
 pub struct Unrestored(BTreeMap<PathBuf, Copies>);
 
-/// The copies of one log, by key and base offset.
+/// The journal copies of one log, by journal key and segment base offset.
 type Copies = BTreeMap<(u64, i64), Vec<Stored>>;
 
-/// A copy, whose bytes stay in the journal until they are written. A journal may exceed the memory.
+/// The location of a copy. Its bytes are read on demand, as a journal may not fit in memory.
 #[derive(Clone)]
 struct Stored {
-    /// In the segment.
+    /// The copy's byte position in the segment.
     position: u64,
     journal: Arc<dyn DiskFile>,
     at: u64,
@@ -42,7 +43,7 @@ impl Unrestored {
         self.0.is_empty()
     }
 
-    /// Tries again for one log. No log may be opened unless this has succeeded.
+    /// Retries writing one log's copies. A log must not be opened until this has succeeded.
     pub fn restore(&self, disk: &dyn Disk, log: &Path) -> Result<(), StorageError> {
         self.0
             .get(log)
@@ -50,7 +51,8 @@ impl Unrestored {
     }
 }
 
-/// Makes everything in the journal of `directory` durable in the logs, none of which may be open.
+/// Writes all copies in the journal at `directory` to their logs, and syncs them. None of the logs
+/// may be open.
 pub fn replay(disk: &dyn Disk, directory: &Path) -> Result<Unrestored, StorageError> {
     let mut logs: BTreeMap<PathBuf, Copies> = BTreeMap::new();
     for name in FILE_NAMES {
@@ -78,7 +80,7 @@ pub fn replay_and_remove(
 ) -> Result<Unrestored, StorageError> {
     let mut all = replay(disk, directory)?;
     for name in FILE_NAMES.iter().filter(|_| all.is_empty()) {
-        // A file that stays is only replayed again.
+        // Ignore errors: a file that is not removed is simply replayed again.
         drop(disk.remove_file(&directory.join(name)));
     }
     for (log, copies) in &others.0 {
@@ -93,8 +95,8 @@ pub fn replay_and_remove(
     Ok(all)
 }
 
-/// A producer's bytes in an old block may look like a block. They cannot have a log's key, but they
-/// could have a name that the file system refuses.
+/// Whether `name` is a valid log directory name. Record data in an old block may parse as a block.
+/// It cannot contain a log's journal key, but could contain a name that the file system rejects.
 fn is_name_of_log(name: &str) -> bool {
     let has_number = name
         .rsplit_once('-')
@@ -102,7 +104,8 @@ fn is_name_of_log(name: &str) -> bool {
     has_number && name.len() <= 255 && !name.contains(['/', '\0'])
 }
 
-/// Passes on the copies in all whole blocks of a file, each with its log, key and base offset.
+/// Calls `take` for each copy in the intact blocks of a journal file, with the copy's log name,
+/// journal key and segment base offset.
 fn find_copies(
     disk: &dyn Disk,
     path: &Path,
@@ -113,7 +116,8 @@ fn find_copies(
         file => file?,
     };
     let (length, mut at) = (journal.len()?, 0);
-    // A later copy or its recovery point shows that a log needed a block with a lost sector.
+    // Skip unreadable sectors. If a log needed that block, a later copy or the log's recovery point
+    // reveals the loss.
     let read = |position: u64, bytes: u64| {
         let mut buffer = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
         match journal.read_at(position, &mut buffer) {
@@ -165,7 +169,7 @@ fn restore_log(disk: &dyn Disk, log: &Path, copies: &Copies) -> Result<(), Stora
             restore_segment(&*disk.open(&segment)?, &segment, tails, synced)
         };
         match restore() {
-            // The log's removal had begun.
+            // The log was being removed, so there is nothing to restore.
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
             restored => restored.map_err(|error| StorageError::io("restore", &segment, error))?,
@@ -174,8 +178,8 @@ fn restore_log(disk: &dyn Disk, log: &Path, copies: &Copies) -> Result<(), Stora
     Ok(())
 }
 
-/// Writes even bytes that the segment seems to have. After a failed sync, only the page cache may
-/// have them.
+/// Writes the copies in `tails` to a segment and syncs it. Bytes that the segment seems to have are
+/// written too: after a failed sync, they may be only in the page cache.
 fn restore_segment(
     file: &dyn DiskFile,
     path: &Path,
@@ -208,7 +212,7 @@ fn restore_segment(
     Ok(())
 }
 
-/// The size of the frame at a position; `None` if it is damaged, or goes on past `end`.
+/// The size of the frame at `position`; `None` if it is corrupt or extends past `end`.
 fn sound_frame(file: &dyn DiskFile, position: u64, end: u64) -> io::Result<Option<u64>> {
     let mut frame = vec![0; BATCH_HEADER_BYTES];
     file.read_at(position, &mut frame)?;

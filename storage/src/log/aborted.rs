@@ -1,13 +1,14 @@
-//! The aborted transactions of a log, which are kept by segment in an [`AbortedIndex`].
+//! Tracks a log's aborted transactions, in one [`AbortedIndex`] per segment.
 //!
-//! Kafka's files have no checksum, and a segment without such transactions has no file. So a
-//! checkpoint lists them:
+//! Kafka's `.txnindex` files have no checksum, and a segment without aborted transactions has none.
+//! To detect corrupt or missing files, a checkpoint lists them:
 //!
 //! ```text
 //! txnindex-checkpoint   base offset, transactions, their crc32: a line for each file | crc32
 //! ```
 //!
-//! It is never synced, and may be out of date. A file that differs from it is rebuilt from the log.
+//! The checkpoint is never synced, and may be stale. An index file that does not match it is
+//! rebuilt from the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind::WouldBlock;
@@ -24,8 +25,8 @@ pub(super) const SUFFIX: &str = "txnindex";
 pub(super) const CHECKPOINT_FILE: &str = "txnindex-checkpoint";
 
 impl Log {
-    /// Notes a transaction whose end marker is committed. Readers are told of it if it was aborted.
-    /// A transaction that is already known is ignored, so a replay may repeat some.
+    /// Adds a transaction whose end marker is committed to the aborted index, if it was aborted.
+    /// Duplicates are ignored, so a replay may repeat transactions.
     pub fn note_completed(&self, completed: &CompletedTransaction) -> Result<(), StorageError> {
         if completed.result != TransactionResult::Abort {
             return Ok(());
@@ -60,7 +61,8 @@ impl Log {
                 .save(&*self.disk, &path)
                 .map_err(|error| StorageError::io("write", &path, error))?;
             if segment.is_sealed() {
-                // Few readers go back that far, and memory must not grow with the log.
+                // Unload the index: sealed segments are rarely read, and memory must not grow with
+                // the log.
                 aborted.unload();
             }
         }
@@ -74,7 +76,7 @@ impl Log {
             Some(format!("{} {count} {crc}\n", segment.base_offset()))
         }));
         let path = self.directory.join(CHECKPOINT_FILE);
-        // A failure only means that less damage is detected, or that a sound file is rebuilt.
+        // Ignore errors: at worst, corruption goes undetected or a valid index is rebuilt.
         drop(match lines.is_empty() {
             true => self.disk.remove_file(&path),
             false => overwrite(&*self.disk, &path, with_checksum(lines).into_bytes()),
@@ -82,8 +84,8 @@ impl Log {
         Ok(())
     }
 
-    /// Forgets the aborted transactions of the segments whose file is damaged or missing. Returns
-    /// whether there are any; a replay of the whole log then finds the transactions again.
+    /// Clears the aborted index of each segment whose index file is corrupt or missing. Returns
+    /// true if there was one; a replay of the whole log then rebuilds those indexes.
     pub(super) fn forget_damaged_aborted(&self) -> Result<bool, StorageError> {
         let bytes = read_whole(&*self.disk, &self.directory.join(CHECKPOINT_FILE));
         let lines = bytes.as_deref().ok().and_then(checked).unwrap_or_default();
@@ -120,8 +122,8 @@ impl Log {
 }
 
 impl LogReader {
-    /// The aborted transactions that a reader of `from..to` must know. `to` must not be past the
-    /// last stable offset. May read files.
+    /// The aborted transactions that overlap the offsets `from..to`. `to` must not be past the last
+    /// stable offset. May read files.
     pub fn aborted_transactions(
         &self,
         from: i64,
@@ -144,16 +146,16 @@ impl LogReader {
                 break;
             }
         }
-        // While a compacted segment replaces others, and after a crash at that time, two segments
-        // may list the same transaction. Some clients would wait for a second marker.
+        // Deduplicate, or some clients would wait for a second marker. Two segments may list the
+        // same transaction during a compaction's segment swap, or after a crash in one.
         found.sort_unstable_by_key(|aborted| aborted.last_offset);
         found.dedup_by_key(|aborted| aborted.last_offset);
         Ok(found)
     }
 }
 
-/// Looks for files of aborted transactions among `names`. Returns the base offsets of the segments
-/// that have one, and the names of files whose segment is gone.
+/// Finds the aborted transaction indexes among the file `names`. Returns the base offsets of the
+/// segments that have one, and the names of indexes whose segment is gone.
 pub(super) fn index_files(names: &[String], bases: &[i64]) -> (BTreeSet<i64>, Vec<String>) {
     let mut found = BTreeSet::new();
     let mut orphans = Vec::new();

@@ -19,13 +19,14 @@ const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
 /// A relative offset in Kafka's indexes is a positive `int`.
 pub(super) const RELATIVE_OFFSET_MAX: i64 = i32::MAX as i64;
 
-/// The most entries of a segment: places count them with 32 bits.
+/// The maximum number of entries in a segment: `FramePlace` counts them in a `u32`.
 pub(super) const ENTRIES_MAX: u64 = u32::MAX as u64;
 
 impl Log {
-    /// Appends entries to the page cache. They must follow the last one, with offsets stamped.
+    /// Appends entries without syncing. They must continue the log, and have their offsets
+    /// assigned.
     ///
-    /// On an error none of them is in the log.
+    /// On error, none of the entries is appended.
     pub fn append(&mut self, entries: &[Entry], now_ms: i64) -> Result<(), StorageError> {
         if self.failed {
             return Err(StorageError::Failed);
@@ -47,7 +48,7 @@ impl Log {
         Ok(())
     }
 
-    /// Appends as many entries as the active segment takes, in one write, and says how many.
+    /// Appends as many entries as fit in the active segment, in one write. Returns their count.
     fn append_some(&mut self, entries: &[Entry], now_ms: i64) -> Result<usize, StorageError> {
         let mut frames = Vec::with_capacity(entries.len());
         let mut slices = Vec::with_capacity(entries.len() * 2);
@@ -75,7 +76,7 @@ impl Log {
             next_offset = header.next_offset();
         }
         if let Err(failure) = self.active.write(&slices) {
-            // Leftovers of the write could later be taken for entries.
+            // Fail the log if the partial write was not undone: it could be mistaken for entries.
             self.failed |= !failure.undone;
             let path = self.active.path("log");
             return Err(StorageError::io("append to", &path, failure.error));
@@ -118,8 +119,8 @@ impl Log {
 
     /// Seals the active segment and begins a new one at the log's end.
     ///
-    /// A sealed segment is durable before the next one exists, because recovery scans only the last
-    /// segment and takes damage in any other for corruption.
+    /// The sealed segment is synced before the next one is created, because recovery scans only the
+    /// last segment and treats invalid data in any other as corruption.
     pub(super) fn roll(&mut self, now_ms: i64) -> Result<(), StorageError> {
         self.secure_active()?;
         self.write_index_files()?;
@@ -141,7 +142,7 @@ impl Log {
     fn begin(&mut self, created: Arc<Segment>, now_ms: i64) {
         self.places.clear();
         self.active.seal();
-        // Readers may have loaded it, and may never come back to it.
+        // Add the sealed segment to the LRU list, so that it is unloaded even if never read again.
         self.shared.touch(&self.active);
         self.active = Arc::clone(&created);
         self.first_timestamp = None;
@@ -165,7 +166,7 @@ impl Log {
 
     fn write_epochs(&self) -> Result<(), StorageError> {
         let text = self.epochs.encode_offsets();
-        // To replace a file frees a block, which holds up the syncs of other files.
+        // Skip an unchanged file: replacing it frees a block, which delays other files' syncs.
         if read_whole(&*self.disk, &self.directory.join(EPOCHS_FILE))
             .is_ok_and(|old| old == text.as_bytes())
         {
@@ -177,9 +178,9 @@ impl Log {
 
     /// Removes all entries from `index` on. They were never committed, so no reader has them.
     ///
-    /// The file is not made shorter, since it may be mapped. Instead, the bytes past the new end
-    /// are zeroed and synced, so that a later scan cannot take them for entries. If that fails, the
-    /// log takes no more writes: its content is unknown until it is opened again.
+    /// The file is not shortened, since it may be mapped. Instead, the bytes past the new end are
+    /// zeroed and synced, so that a later scan cannot mistake them for entries. If that fails, the
+    /// log rejects writes: its content is unknown until it is reopened.
     pub fn truncate_from(&mut self, index: RaftIndex) -> Result<(), StorageError> {
         if self.failed {
             return Err(StorageError::Failed);
@@ -201,7 +202,7 @@ impl Log {
             return Ok(());
         };
         if first_cut.entries_before() as usize != ordinal {
-            // Compaction removes only what is committed, and that is never cut off.
+            // The entry is inside a compaction gap, so it is committed and must not be truncated.
             let index = index.0;
             let reason = format!("entry {index} is compacted and must not be cut off");
             return Err(StorageError::Raft(reason));
@@ -242,15 +243,15 @@ impl Log {
             .map_err(|error| StorageError::io("truncate", &self.active.path("log"), error))
     }
 
-    /// Sets the first timestamp as opening the log does. `active_since_ms` stays that of the later
-    /// roll: it matters only for batches without timestamps, and Kafka's truncation keeps it, too.
+    /// Recomputes `first_timestamp` as opening the log does. `active_since_ms` keeps the time of
+    /// the latest roll, as in Kafka's truncation; it matters only for batches without timestamps.
     fn reset_first_timestamp(&mut self) -> std::io::Result<()> {
         self.first_timestamp = super::recovery::first_timestamp(&self.active)?;
         Ok(())
     }
 
-    /// Notes that the log is known to be durable only up to `position`. Must come before the
-    /// entries past it are cut off, since recovery takes missing synced bytes for damage.
+    /// Lowers the synced point and the recovery point to `position`. Call this before truncating
+    /// there, since recovery treats missing synced bytes as corruption.
     fn lower_synced(&mut self, position: u64) -> Result<(), StorageError> {
         let end = SyncedPoint {
             base_offset: self.active.base_offset(),
@@ -280,7 +281,7 @@ impl Log {
             return Ok(());
         };
         let places = self.all_places(&last)?;
-        // A later segment may get the same name; what was synced of this one does not count for it.
+        // Reset the synced point, since a later segment may reuse this one's base offset.
         self.lower_synced(0)?;
         self.publish_segments(segments);
         if let Some(dropped) = dropped {
@@ -288,16 +289,16 @@ impl Log {
                 .remove_files()
                 .map_err(|error| self.io_error("remove a segment of", error))?;
         }
-        // If the name came back after a crash, the segment before it would count as sealed, and the
-        // end that is about to be cut off it would count as damage.
+        // Sync the removal. If the file reappeared after a crash, the previous segment would count
+        // as sealed, and its upcoming truncation would look like corruption.
         self.disk.sync_dir(&self.directory).map_err(|error| {
             self.failed = true;
             self.io_error("sync", error)
         })?;
         self.epochs.truncate_from(self.active.first_index());
-        // Loads the sparse index before its files are stale.
+        // Load the sparse index now, before its files become stale.
         last.with_index(|_| ());
-        // A sealed segment keeps its places for good, so the active one is made anew.
+        // A sealed `Segment` keeps its entry index permanently, so create a new one for appends.
         let reopened = Arc::new(Segment::with_summary(
             Arc::clone(&self.disk),
             &self.directory,
@@ -362,7 +363,7 @@ pub(super) fn frame_of(position: u64, header: &BatchHeader) -> AppendedFrame {
     }
 }
 
-/// Adds the place of a frame that follows the last one in `places`.
+/// Appends the index entry for `frame`, which must follow the last frame in `places`.
 pub(super) fn push_place(
     places: &mut Vec<FramePlace>,
     frame: &AppendedFrame,
@@ -387,7 +388,7 @@ fn place_after(
     }
 }
 
-/// How many entries the first frames of a segment stand for.
+/// The number of Raft entries in `places`, which must begin at a segment's first frame.
 pub(super) fn entry_count(places: &[FramePlace]) -> usize {
     places.last().map_or(0, |last| last.entries as usize)
 }

@@ -1,4 +1,4 @@
-//! The two small files beside a log: where it begins, and up to where it is known to be durable.
+//! The checkpoint files of a log: its start, and the point up to which it is durable.
 //!
 //! ```text
 //! log-start-checkpoint         0 | index, term and offset before the first entry,
@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Both files are lines of text. The checksum, in hexadecimal, covers the lines before it. The
-//! terms are there because a batch's epoch lies outside its checksum. The recovery point may be
-//! followed by spaces.
+//! terms are stored because a batch's checksum does not cover its leader epoch. The recovery point
+//! file may be padded with spaces.
 
 use std::io;
 use std::path::Path;
@@ -29,7 +29,7 @@ use crate::segment::{read_whole, replace_file};
 const START_FILE: &str = "log-start-checkpoint";
 pub(super) const RECOVERY_POINT_FILE: &str = "recovery-point-checkpoint";
 
-/// A disk writes this many bytes whole or not at all.
+/// The number of bytes that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
 impl Log {
@@ -38,13 +38,13 @@ impl Log {
         read_recovery_point(disk, directory).synced
     }
 
-    /// The time that outlasts removed entries; see [`Self::keep_time`].
+    /// The last append time of the removed entries; see [`Self::keep_time`].
     pub fn kept_time(&self) -> Option<i64> {
         self.kept_time_ms
     }
 
-    /// Keeps the last time of entries that are about to go. The time is saved with the log's next
-    /// start, so it is durable before any of them is removed.
+    /// Records the last append time of entries that are about to be removed. It is saved in the
+    /// next log start checkpoint, so it is durable before any of them is removed.
     pub fn keep_time(&mut self, time_ms: Option<i64>) {
         self.kept_time_ms = time_ms;
     }
@@ -73,9 +73,9 @@ impl Log {
         }
     }
 
-    /// Writes the recovery point. If an older, lower one comes back after a crash, recovery is only
-    /// more lenient. So the file is synced only where the point goes back; the caller then syncs
-    /// the directory, too.
+    /// Writes the recovery point file. An older, lower point after a crash only makes recovery more
+    /// lenient, so `sync` is needed only when the point is lowered. The caller then syncs the
+    /// directory too.
     pub(super) fn replace_recovery_point(&mut self, sync: bool) -> Result<(), StorageError> {
         let SyncedPoint {
             base_offset,
@@ -94,14 +94,14 @@ impl Log {
             self.recovery_point = self.synced;
             return Ok(());
         }
-        // Even a write that fails may leave the new point, which a truncation has to lower.
+        // Update this first: even a failed write may store the point, which truncation must lower.
         self.recovery_point = self.synced;
         overwrite(&*self.disk, &path, text.into_bytes()).map_err(failed)
     }
 }
 
-/// Writes over a text in place, which changes neither the directory nor, as a rule, the file's
-/// length. A loss of power can tear a text of several sectors; its checksum is wrong then.
+/// Overwrites a text file in place, which changes neither the directory nor, usually, the file's
+/// length. A power failure can tear a text of several sectors, which then fails its checksum.
 pub(crate) fn overwrite(disk: &dyn Disk, path: &Path, mut text: Vec<u8>) -> io::Result<()> {
     let file = match disk.open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path)?,
@@ -114,7 +114,8 @@ pub(crate) fn overwrite(disk: &dyn Disk, path: &Path, mut text: Vec<u8>) -> io::
     );
     let written = file.write_at(0, &[io::IoSlice::new(&text)]);
     if written.is_err() {
-        // A garbled text would hide the one on the disk, which a loss of power brings back.
+        // Remove the file. Garbled cached text would hide the text on disk, which a power failure
+        // would bring back.
         disk.remove_file(path)?;
     }
     written
@@ -124,23 +125,23 @@ pub(crate) fn with_checksum(body: String) -> String {
     format!("{body}{:08x}\n", crc32fast::hash(body.as_bytes()))
 }
 
-/// The lines before the checksum, if that is right.
+/// The lines before the checksum; `None` if the checksum does not match.
 pub(crate) fn checked(bytes: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (body, crc) = text.split_at_checked(text.trim_end().rfind('\n')? + 1)?;
     (u32::from_str_radix(crc.trim(), 16) == Ok(crc32fast::hash(body.as_bytes()))).then_some(body)
 }
 
-/// Where a log begins.
+/// The contents of `log-start-checkpoint`: where a log begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct StartCheckpoint {
     pub start: LogStart,
     pub log_start_offset: i64,
-    /// Offset of the producer snapshot that a leader sent with the start; -1 if none did. It may be
-    /// past the log's end for a while.
+    /// Offset of the producer snapshot that a leader sent with this log start, or -1. It may
+    /// temporarily be past the log's end.
     pub producers_offset: i64,
-    /// Whether the old log is being replaced by an empty one that begins here. Segments that are
-    /// found then belong to the old log.
+    /// Whether the log is being replaced by an empty one that begins at `start`. If so, any
+    /// segments on disk belong to the old log.
     pub replacing: bool,
     /// See [`Log::keep_time`]. Earlier versions ignore this field.
     pub kept_time_ms: Option<i64>,
@@ -236,7 +237,7 @@ fn parse_remote_line(line: &str) -> Option<RemoteLog> {
 pub(super) struct RecoveryPoint {
     /// The point up to which the segment was synced.
     pub synced: SyncedPoint,
-    /// The terms that wrote to the segment; they hold for the part that was synced.
+    /// The Raft terms of the segment's entries. Valid only for the synced part.
     pub epochs: EpochTable,
 }
 

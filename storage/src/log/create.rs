@@ -21,8 +21,9 @@ use crate::segment::{SUFFIXES, Segment, base_offset_of, file_name, read_whole};
 pub(super) const METADATA_FILE: &str = "partition.metadata";
 
 impl Log {
-    /// Makes a new log. `topic_id` is Kafka's text form, for `partition.metadata`. All of it is
-    /// durable after the first [`super::SyncTicket`], so that many logs can share their syncs.
+    /// Creates a log. `topic_id` is in Kafka's text form, for `partition.metadata`. The log is
+    /// durable only after its first [`super::SyncTicket`] has run, so that many logs can share
+    /// syncs.
     pub fn create(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -84,9 +85,9 @@ impl Log {
         })
     }
 
-    /// Replaces the whole log by an empty one that begins elsewhere, for a replica that is so far
-    /// behind that the leader no longer has the entry that would follow. `producers` is the
-    /// leader's state of the producers after all batches below its `committed_end_offset`.
+    /// Replaces the whole log by an empty one that begins at `start`, for a replica so far behind
+    /// that the leader no longer has its next entry. `producers` is the leader's producer state
+    /// after all batches below its `committed_end_offset`.
     ///
     /// Durable when this returns; after a crash the log is the old one or the new one.
     pub fn start_anew(
@@ -172,8 +173,8 @@ impl Log {
         disk.remove_dir_all(directory).map_err(failed)
     }
 
-    /// Fails unless the directory holds a log of that topic. For a log that is known to have been
-    /// durable, anything else is corruption.
+    /// Returns a corruption error unless the directory holds a log of `topic_id`. Use it for a log
+    /// that is known to have been durable.
     pub fn expect(disk: &dyn Disk, directory: &Path, topic_id: &str) -> Result<(), StorageError> {
         if Self::topic_id(disk, directory)?.as_deref() == Some(topic_id) {
             return Ok(());
@@ -202,7 +203,7 @@ impl Log {
 }
 
 fn topic_id_in(metadata: &[u8]) -> Option<String> {
-    // The end of the text may not have reached the disk.
+    // Require the final newline, since a crash may have truncated the file.
     let text = str::from_utf8(metadata).ok()?.strip_suffix('\n')?;
     let line = text
         .lines()
@@ -210,7 +211,8 @@ fn topic_id_in(metadata: &[u8]) -> Option<String> {
     Some(line.trim().to_owned())
 }
 
-/// Removes segments, recovery point and all snapshots but one; durable when this returns.
+/// Durably removes a log's segments, its checkpoints except the log start, and all producer
+/// snapshots except the one at `producers_offset`.
 pub(super) fn remove_log(
     disk: &dyn Disk,
     directory: &Path,
@@ -240,8 +242,8 @@ pub(super) fn remove_log(
 }
 
 impl LogStart {
-    /// Where the logs of new partitions begin. The index is not zero, so that an empty replica
-    /// which joins later is behind every log's start and is told where to begin.
+    /// The start of a new partition's log. The index is not zero, so that an empty replica that
+    /// joins later is behind every log's start, and the leader has to send it that start.
     pub const fn of_new_partition() -> Self {
         Self {
             index: RaftIndex(5),

@@ -1,4 +1,4 @@
-//! Readers tell the log's owner of sectors that the disk cannot read, and of changed bytes.
+//! Reports corruption that readers find (unreadable sectors, changed bytes) to the log's owner.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,12 +14,12 @@ pub(super) struct Damage {
 }
 
 impl Log {
-    /// Has readers set `alarm` when they find damage. An owner of many logs gives all the same one.
+    /// Registers a flag that readers set when they find corruption. Many logs may share one flag.
     pub fn on_damage(&self, alarm: Arc<AtomicBool>) {
         drop(self.shared.damage.alarm.set(alarm));
     }
 
-    /// The damage that a reader has found since this was last asked.
+    /// Takes the corruption that a reader has found since the last call, if any.
     pub fn take_damage(&self) -> Option<Corruption> {
         let found = &self.shared.damage.found;
         found.lock().unwrap_or_else(PoisonError::into_inner).take()
@@ -27,7 +27,7 @@ impl Log {
 }
 
 impl LogReader {
-    /// The error for a read that has failed. The owner hears of it if it is damage.
+    /// Converts an I/O error to a `ReadError`. Corruption is also reported to the log's owner.
     pub(super) fn failed(&self, error: io::Error) -> ReadError {
         let Damage { found, alarm } = &self.shared.damage;
         if let Some(damage) = Corruption::within(&error) {

@@ -1,4 +1,4 @@
-//! Reads entries on another thread, while the owner goes on with the log.
+//! Reads entries on another thread, while the owner continues to write the log.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::ids::RaftIndex;
 use crate::paged::Paged;
 use crate::segment::Segment;
 
-/// The entries of one segment from some entry on, as they were when the excerpt was taken.
+/// A snapshot of one segment's entries from the index `low` on.
 pub struct Excerpt {
     /// A copy of the log that has only this segment.
     log: Log,
@@ -18,8 +18,8 @@ pub struct Excerpt {
 }
 
 impl Excerpt {
-    /// Like [`Log::entries`]. An error proves no damage, since the owner may have changed the
-    /// files. The entries count only if [`Log::still_has`] them.
+    /// Like [`Log::entries`]. An error does not prove corruption, since the owner may have changed
+    /// the files. The entries are valid only if [`Log::still_has`] returns true afterwards.
     pub fn read(&self, bytes_max: u64) -> Result<Vec<Entry>, StorageError> {
         let end = self.segment.first_index().0 + self.log.entry_count_of(&self.segment) as u64;
         self.log.entries(self.low, RaftIndex(end), bytes_max)
@@ -27,7 +27,7 @@ impl Excerpt {
 }
 
 impl Log {
-    /// Reads no file.
+    /// Takes an excerpt from the entry `low` to the end of its segment. Does no file I/O.
     pub fn excerpt(&self, low: RaftIndex) -> Excerpt {
         let segment = self.segment_of(low);
         self.shared.touch(&segment);
@@ -53,7 +53,7 @@ impl Log {
         Excerpt { log, segment, low }
     }
 
-    /// Whether the excerpt's segment has been neither cut, nor replaced, nor removed since.
+    /// Whether the excerpt is still valid: its segment was not truncated, replaced or removed.
     pub fn still_has(&self, excerpt: &Excerpt) -> bool {
         self.truncations == excerpt.log.truncations
             && Arc::ptr_eq(&self.segment_of(excerpt.low), &excerpt.segment)

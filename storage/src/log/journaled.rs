@@ -1,4 +1,4 @@
-//! The part of a log in its broker's [journal](crate::journal): its key, and its latest bytes.
+//! A log's state for its broker's [journal](crate::journal): its key and its latest appends.
 
 use std::io::{self, IoSlice};
 
@@ -9,13 +9,14 @@ use crate::journal::{Tail, key_file};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct JournalKey {
     number: u64,
-    /// If the disk has refused the key's file, the log syncs its segment itself.
+    /// False if the key file could not be created. The log then syncs its segment directly.
     has_file: bool,
 }
 
 impl Log {
-    /// Lets later tickets for small appends fit a journal. The log counts up from `key`; no earlier
-    /// log in this directory may have had one of these keys, and clients must not know them.
+    /// Enables the journal for later small appends. The log's journal keys count up from `key`.
+    /// They must not repeat those of an earlier log in this directory, and must be secret from
+    /// clients.
     pub fn use_journal(&mut self, key: u64) {
         self.take_key(key);
         self.dirty_directories.push(self.directory.clone());
@@ -26,8 +27,8 @@ impl Log {
         self.journal_key = Some(JournalKey { number, has_file });
     }
 
-    /// Makes the active segment and its name durable, and voids the journal's copies of this log.
-    /// This must come before a segment is sealed, cut or replaced.
+    /// Syncs the active segment and the directory, and invalidates the journal's copies of this
+    /// log. Call this before a segment is sealed, truncated or replaced.
     pub(super) fn secure_active(&mut self) -> Result<(), StorageError> {
         self.after_sync(|log| {
             log.change_key()?;
@@ -35,7 +36,7 @@ impl Log {
         })
     }
 
-    /// Makes a log that is closed independent of the journal.
+    /// Syncs the active segment and removes the journal key, so that a closed log needs no journal.
     pub(super) fn leave_journal(&mut self) -> Result<(), StorageError> {
         self.after_sync(Self::drop_key)
     }
@@ -77,7 +78,8 @@ impl Log {
         }
     }
 
-    /// Keeps bytes that have just been written behind the active segment's published end.
+    /// Buffers a copy of bytes just written past the active segment's published end, for the
+    /// journal.
     pub(super) fn note_tail(&mut self, slices: &[IoSlice<'_>]) {
         if self.dirty_files.is_empty() {
             let key = self.journal_key.filter(|key| key.has_file);

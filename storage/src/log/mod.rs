@@ -1,4 +1,4 @@
-//! A partition's log, which is at once Kafka's log and Raft's.
+//! A partition's log, which serves as both the Kafka log and the Raft log.
 //!
 //! A Raft entry is one batch, stored as it goes over the wire. Entries without records (a leader's
 //! no-op, a membership change) are frames of the same shape that take no Kafka offset. Every entry
@@ -91,7 +91,7 @@ pub use sync::SyncTicket;
 pub struct LogConfig {
     pub segment_bytes: u64,
     pub segment_ms: i64,
-    /// The most by which `segment_ms` is shortened, for each segment by another part of it.
+    /// The maximum jitter to subtract from `segment_ms`. The amount differs for each segment.
     pub segment_jitter_ms: i64,
     pub index_interval_bytes: u32,
     /// Largest size of an offset index; a full one rolls the segment.
@@ -124,14 +124,14 @@ impl Default for LogConfig {
 pub struct LogStart {
     /// Index of the entry before the first.
     pub index: RaftIndex,
-    /// The term of that entry.
+    /// The term of the entry at `index`.
     pub term: Term,
-    /// The Kafka offset after that entry.
+    /// The Kafka offset after the entry at `index`.
     pub offset: i64,
 }
 
-/// An entry of the log. If compaction has removed it, the batch is the gap that stands for it and
-/// its neighbours. To append such a gap, the entry must be the first that it stands for.
+/// A Raft entry of the log. If compaction has removed it, `batch` is the placeholder (gap) that
+/// replaces it and its neighbours. A gap can be appended only as the first entry that it covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub index: RaftIndex,
@@ -157,12 +157,12 @@ pub enum TermError {
     Unavailable,
 }
 
-/// Most sealed segments of one log that keep their sparse index and mapping in memory (and, where
-/// files are not mapped, a file descriptor). The active segment is not counted.
+/// The maximum number of sealed segments per log that keep their sparse index and mapping in memory
+/// (or a file descriptor, where files are not mapped). The active segment is not counted.
 const LOADED_SEGMENTS_MAX: usize = 8;
 
-/// What an entry in a gap counts for where entries are limited by their bytes: about the memory
-/// that it takes on its way to a follower.
+/// The size that an entry in a compaction gap counts for in byte limits: roughly the memory needed
+/// to send it to a follower.
 const REMOVED_ENTRY_BYTES: u64 = 128;
 
 /// State that readers and the owner share.
@@ -171,7 +171,7 @@ struct Shared {
     log_start_offset: AtomicI64,
     /// See [`Log::remote`].
     remote: ArcSwapOption<remote::RemoteLog>,
-    /// The start of an active remote log, or `i64::MAX`.
+    /// The start offset of the remote log if it is active, otherwise `i64::MAX`.
     remote_start_offset: AtomicI64,
     /// See [`Log::await_uploads`].
     awaits_uploads: AtomicBool,
@@ -185,7 +185,7 @@ struct Shared {
     rolls_early: AtomicBool,
     /// See [`LogReader::has_expired_deletions`].
     deletions: Mutex<compaction::Deletions>,
-    /// The sealed segments that were read last, the latest at the end.
+    /// LRU list of the loaded sealed segments, with the most recently read at the end.
     loaded: Mutex<VecDeque<Weak<Segment>>>,
     damage: damage::Damage,
 }
@@ -208,8 +208,8 @@ impl Shared {
         }
     }
 
-    /// Notes that a segment is about to be read. If too many sealed segments are loaded, the one
-    /// that was not read for the longest time is unloaded.
+    /// Marks a segment as recently used before a read. If too many sealed segments are loaded,
+    /// unloads the least recently used one.
     fn touch(&self, segment: &Arc<Segment>) {
         if !segment.is_sealed() {
             return;
@@ -229,17 +229,17 @@ impl Shared {
     }
 }
 
-/// The log, for its owner.
+/// The write handle of a partition's log, held by its owner.
 pub struct Log {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     config: LogConfig,
     shared: Arc<Shared>,
-    /// Closed when the files go away.
+    /// Dropped when the log's files are removed, which stops compactions from creating more.
     compactions: compaction::Gate,
-    /// The last of the shared segments.
+    /// The active segment, which is the last one in `shared.segments`.
     active: Arc<Segment>,
-    /// The frames of the active segment, in order.
+    /// The location of each frame in the active segment, in order.
     places: Paged<FramePlace>,
     /// For rolling by time: the timestamp of the active segment's first batch, if it has one, and
     /// the time at which the segment was made.
@@ -258,17 +258,17 @@ pub struct Log {
     dirty_directories: Vec<PathBuf>,
     /// See [`crate::journal`].
     journal_key: Option<journaled::JournalKey>,
-    /// All appends that no ticket covers, if the journal can take them.
+    /// A copy of the appends that no sync ticket covers yet, if they fit in the journal.
     tail: Option<Tail>,
     failed: bool,
     synced: SyncedPoint,
     /// The point that the recovery point file holds.
     recovery_point: SyncedPoint,
-    /// How often entries were cut off. A sync that was requested before a truncation does not cover
-    /// the entries written since in place of the old ones.
+    /// The number of truncations. A sync requested before a truncation does not cover the entries
+    /// that replace the truncated ones.
     truncations: u64,
     postponement: roll::Postponement,
-    /// This is the copy in an [`Excerpt`], which must not write.
+    /// Whether this is the read-only copy of a log in an [`Excerpt`].
     is_excerpt: bool,
 }
 
@@ -302,8 +302,8 @@ impl Log {
         LogReader::new(Arc::clone(&self.shared))
     }
 
-    /// Whether the log takes no more writes: a sync failed, the files are corrupt, or it is unknown
-    /// what a failed write left behind.
+    /// Whether the log rejects writes: a sync failed, the files are corrupt, or a failed write left
+    /// the file in an unknown state.
     pub fn has_failed(&self) -> bool {
         self.failed
     }
@@ -323,7 +323,7 @@ impl Log {
         RaftIndex(self.active.first_index().0 + self.active_entries() as u64 - 1)
     }
 
-    /// The Kafka offset that the next record takes.
+    /// The Kafka offset of the next record to be appended.
     pub fn next_offset(&self) -> i64 {
         self.active.next_offset()
     }
@@ -361,7 +361,7 @@ impl Log {
         self.epochs.term_of(index).ok_or(TermError::Compacted)
     }
 
-    /// The largest epoch at or below the one asked for, and where it ends; see
+    /// The largest leader epoch at or below `leader_epoch`, and its end offset; see
     /// [`EpochTable::end_offset_for`].
     pub fn end_offset_for_epoch(&self, leader_epoch: i32) -> Option<(i32, i64)> {
         self.epochs.end_offset_for(leader_epoch, self.next_offset())
@@ -381,7 +381,7 @@ impl Log {
         })
     }
 
-    /// Whether the last offsets of the log are those of a gap that covers `offset`, too.
+    /// Whether the log's last offsets belong to a compaction gap that also covers `offset`.
     pub fn ends_in_gap_over(&self, offset: i64) -> Result<bool, StorageError> {
         let mut places = Places::new(self);
         let mut index = self.last_index();
@@ -399,8 +399,8 @@ impl Log {
         Ok(false)
     }
 
-    /// The frame that holds an entry, and its segment. If the log does not have that entry, the
-    /// segment is the one that it would be in.
+    /// The segment and frame that hold the entry at `index`. If the log lacks that entry, returns
+    /// the segment that it would be in, and no frame.
     fn frame_with(
         &self,
         index: RaftIndex,
@@ -452,7 +452,7 @@ impl Log {
         Ok(stubs)
     }
 
-    /// Whether an entry takes no offset.
+    /// Whether the entry at `index` occupies no Kafka offset.
     fn is_internal(&self, index: RaftIndex, places: &mut Places<'_>) -> Result<bool, StorageError> {
         let (_, found) = self.frame_with(index, places)?;
         Ok(found.is_some_and(|found| found.offsets() == 0))
@@ -474,7 +474,7 @@ impl Log {
                 break;
             };
             let batch = self.read_frame(&segment, &found.place)?;
-            // A gap stands for several entries.
+            // A compaction gap is one frame that covers several entries.
             let end = segment.first_index().0 + u64::from(found.place.entries);
             let entry_bytes = match end - next {
                 1 => batch.len() as u64,
@@ -527,7 +527,8 @@ impl Log {
             return None;
         }
         let point = match self.dirty_files.is_empty() {
-            // A ticket for the last appends may not have been run yet.
+            // Do not advance the synced point: the ticket for the last appends may not have run
+            // yet.
             true => self.synced,
             false => SyncedPoint {
                 base_offset: self.active.base_offset(),

@@ -1,7 +1,7 @@
-//! Reads small parts of committed batches, at random and with one system call each.
+//! Random reads of small byte ranges in committed batches, with one system call each.
 //!
-//! Nothing is mapped: a page fault would read a part's neighbours too, and the pages would count as
-//! the memory of the process. Nothing is checked either, so the parts need checksums of their own.
+//! Files are not mapped: a page fault would read neighbouring data too, and the pages would count
+//! as process memory. Batch checksums are not verified, so the ranges need their own.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,16 +15,17 @@ use crate::disk::DiskFile;
 use crate::error::Corruption;
 use crate::segment::{Segment, Source};
 
-/// A batch's header, and the beginning of its first record.
+/// Enough bytes for a batch's header and the beginning of its first record.
 const HEAD_BYTES: u64 = 128;
 
 /// The most segment files that one reader keeps open.
 const FILES_MAX: usize = 256;
 
-/// See the top of this file. Every call may wait for the disk. The log must not be compacted.
+/// Reads byte ranges of committed batches. Every call may block on the disk. The log must not be
+/// compacted.
 pub struct PartReader {
     reader: LogReader,
-    /// By base offset.
+    /// The open segments, keyed by base offset.
     open: Mutex<BTreeMap<i64, OpenSegment>>,
 }
 
@@ -35,7 +36,7 @@ struct OpenSegment {
     batches: BTreeMap<i64, (u64, usize)>,
 }
 
-/// Where a batch lies.
+/// The location of a batch.
 struct Place {
     segment: Arc<Segment>,
     file: Arc<dyn DiskFile>,
@@ -69,16 +70,16 @@ impl PartReader {
         self.read_at(&place.segment, &*place.file, position, into)
     }
 
-    /// Lets the disk begin with a part that is about to be read.
+    /// Asks the OS to prefetch a byte range of the batch at `offset`.
     pub fn will_read(&self, offset: i64, from: usize, bytes: usize) {
-        // The read itself reports errors.
+        // Ignore errors: the later read reports them.
         if let Ok(place) = self.place(offset) {
             (place.file).will_read(place.position + from as u64, bytes as u64);
         }
     }
 
-    /// The bytes of the segments that end at or before `offset`. The active one counts only for an
-    /// offset past the log's end. Reads no file.
+    /// The total size of the segments that end at or before `offset`. The active segment is
+    /// included only if `offset` is past the log's end. Does no file I/O.
     pub fn bytes_before(&self, offset: i64) -> u64 {
         if offset > self.reader.log_end_offset() {
             return self.reader.size_in_bytes();
@@ -88,7 +89,8 @@ impl PartReader {
         before.map(|segment| segment.end()).sum()
     }
 
-    /// Closes the files that end at or before `offset`. A removed file keeps its space until then.
+    /// Closes the segment files that end at or before `offset`. A deleted file keeps its disk space
+    /// until it is closed.
     pub fn release_before(&self, offset: i64) {
         self.lock()
             .retain(|_, open| open.segment.next_offset() > offset);
@@ -108,7 +110,7 @@ impl PartReader {
         let (place, _) = self.search(offset)?;
         let (mut all, base_offset) = (self.lock(), place.segment.base_offset());
         if all.len() >= FILES_MAX && !all.contains_key(&base_offset) {
-            // Reads are spread evenly over the files, so any one may go.
+            // Evict an arbitrary file, since reads are spread evenly over them.
             all.pop_last();
         }
         let open = all.entry(base_offset).or_insert_with(|| OpenSegment {
@@ -120,7 +122,8 @@ impl PartReader {
         Ok(place)
     }
 
-    /// Walks the headers from the index entry before `offset`. Returns the batch's head too.
+    /// Finds the batch that holds `offset` by scanning headers from the preceding index entry.
+    /// Returns its location and its first bytes.
     fn search(&self, offset: i64) -> Result<(Place, Vec<u8>), ReadError> {
         let reader = &self.reader;
         let (log_start_offset, log_end_offset) =

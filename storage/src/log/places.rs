@@ -1,5 +1,5 @@
-//! Finds where entries lie. The newest places of the active segment are in memory. All others are
-//! read a block at a time, so that memory does not grow with the log.
+//! Maps Raft entries to their frames' locations (places). The newest places of the active segment
+//! are in memory. All others are read a block at a time, so that memory does not grow with the log.
 
 use std::borrow::Cow;
 use std::io;
@@ -16,32 +16,33 @@ use crate::paged::BackingFile;
 use crate::raft_index::FramePlace;
 use crate::segment::Segment;
 
-/// Holds the older places of the active segment. Opening a log removes it, like every `.tmp` file.
+/// The spill file for the active segment's older frame locations. Opening a log removes it, like
+/// every `.tmp` file.
 const PLACES_FILE: &str = "places.tmp";
 
-/// Looks places up and keeps the last block, for lookups that follow each other.
+/// Looks up frame locations, and caches the last block for sequential lookups.
 pub(super) struct Places<'a> {
     log: &'a Log,
     block: Option<Block>,
-    /// The places of the active segment around the last one that was found there.
+    /// The active segment's frame locations around the last one looked up.
     active: Cow<'a, [FramePlace]>,
 }
 
 struct Block {
     segment: Arc<Segment>,
-    /// The number of the first frame.
+    /// The index within the segment of this block's first frame.
     first: usize,
     places: Vec<FramePlace>,
 }
 
-/// A frame, and the place of the frame before it in its segment.
+/// The location of a frame, and that of the preceding frame in its segment.
 pub(super) struct Found {
     pub place: FramePlace,
     before: FramePlace,
 }
 
 impl Found {
-    /// How many offsets the frame takes.
+    /// The number of Kafka offsets that the frame covers.
     pub fn offsets(&self) -> u32 {
         let before = self.before.relative_next_offset;
         self.place.relative_next_offset.saturating_sub(before)
@@ -52,7 +53,7 @@ impl Found {
         self.before.entries
     }
 
-    /// Whether the frame is an entry of its own that never had records.
+    /// Whether the frame is a single internal entry, which never had records.
     pub fn is_without_records(&self) -> bool {
         self.offsets() == 0 && self.place.entries - self.before.entries == 1
     }
@@ -67,7 +68,7 @@ impl<'a> Places<'a> {
         }
     }
 
-    /// The frame that holds the entry with this ordinal in its segment, if it is there.
+    /// Finds the frame that holds the entry numbered `ordinal` within `segment`, if it exists.
     pub fn find(
         &mut self,
         segment: &Arc<Segment>,
@@ -103,7 +104,7 @@ impl<'a> Places<'a> {
         Ok(place.map(|place| Found { place, before }))
     }
 
-    /// The number of the frame that holds an entry of a sealed segment.
+    /// Binary search for the number of the frame that holds entry `ordinal` of a sealed segment.
     fn search(&mut self, segment: &Arc<Segment>, ordinal: usize) -> Result<usize, StorageError> {
         let frames = segment.frame_count();
         if frames == segment.entry_count() {
@@ -113,7 +114,7 @@ impl<'a> Places<'a> {
         if let Some(block) = &self.block
             && Arc::ptr_eq(segment, &block.segment)
         {
-            // Lookups mostly follow each other, so begin with the block that is here.
+            // Lookups are mostly sequential, so try the cached block first.
             match block.find(ordinal) {
                 0 if block.first > 0 => high = high.min(block.first),
                 at if at == block.places.len() => low = block.first + at,
@@ -131,7 +132,7 @@ impl<'a> Places<'a> {
         Ok(low)
     }
 
-    /// The place of a frame of a sealed segment, by the frame's number.
+    /// The location of frame number `frame` in a sealed segment.
     fn get(
         &mut self,
         segment: &Arc<Segment>,
@@ -161,7 +162,7 @@ impl<'a> Places<'a> {
 }
 
 impl Block {
-    /// How many frames of the block end before the entry with an ordinal.
+    /// The number of frames in this block that end before the entry `ordinal`.
     fn find(&self, ordinal: usize) -> usize {
         self.places
             .partition_point(|place| place.entries as usize <= ordinal)
@@ -194,7 +195,7 @@ impl Log {
         StorageError::io("read", &self.directory.join(PLACES_FILE), error)
     }
 
-    /// All places of a sealed segment.
+    /// Loads the locations of all frames in a sealed segment.
     pub(super) fn all_places(
         &self,
         segment: &Arc<Segment>,
@@ -227,8 +228,8 @@ impl Log {
         }
     }
 
-    /// Rebuilds the places of a sealed segment from its log. The term table, the order of offsets
-    /// and the batches' own checksums together cover every byte that a place's checksum covers.
+    /// Rebuilds a sealed segment's entry index by scanning its log file. The checks of term, offset
+    /// order and batch checksum together cover every byte that an index entry's checksum covers.
     fn rebuild_places(&self, segment: &Arc<Segment>) -> Result<Vec<FramePlace>, StorageError> {
         let path = segment.path("log");
         tracing::warn!(log = %path.display(), "making a lost or damaged entry index again");
@@ -260,7 +261,7 @@ impl Log {
         let epochs = self.epochs.since(segment.first_index());
         // Load the sparse index while the checksums of its old files are known.
         segment.with_index(|_| ());
-        // The names of a pinned segment's files are another segment's.
+        // Write no index for a pinned segment: its file names belong to another segment.
         if segment.is_pinned() || segment.write_index_files(epochs, &places).is_err() {
             segment.set_resident_places(places.clone());
         }

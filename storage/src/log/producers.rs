@@ -1,4 +1,4 @@
-//! Producer state beside the log: snapshots in Kafka's format, and replay of what came after.
+//! Persists a log's producer state: snapshots in Kafka's format, and replay of later batches.
 
 use std::io;
 
@@ -20,12 +20,12 @@ struct Replay {
     from: i64,
     /// Batches before this offset are already in the producer state.
     known_to: i64,
-    /// Batches from this offset on are in flight.
+    /// Batches from this offset on are in flight, that is, not committed yet.
     committed_offset: i64,
 }
 
 impl Log {
-    /// Saves the state at `offset`, up to which all batches have been applied to it. It is durable
+    /// Writes a snapshot of `state`, which must reflect all batches below `offset`. It is durable
     /// when this returns, so that older snapshots and segments can be removed.
     pub fn write_producer_snapshot(
         &self,
@@ -46,10 +46,10 @@ impl Log {
         Ok(())
     }
 
-    /// The producer state that results from the log: the newest usable snapshot and the batches
-    /// after it. Batches from `committed_offset` on are in flight. Snapshots hold only committed
-    /// batches, so a snapshot past `committed_offset` moves it up. Readers are told of the aborted
-    /// transactions that are found on the way.
+    /// Rebuilds the producer state from the newest usable snapshot and the batches after it.
+    /// Batches from `committed_offset` on are in flight. Snapshots hold only committed batches, so
+    /// a later snapshot raises that offset. Aborted transactions found in the replay are added to
+    /// their index.
     pub fn recover_producers(
         &self,
         committed_offset: i64,
@@ -99,8 +99,8 @@ impl Log {
         Ok(state)
     }
 
-    /// The newest usable snapshot of the producers, for a replica that is to begin where this log
-    /// does: its offset and its bytes.
+    /// The offset and bytes of the newest usable producer snapshot, for a replica that will start
+    /// its log where this one starts.
     pub fn newest_producer_snapshot(&self) -> Result<Option<(i64, Vec<u8>)>, StorageError> {
         for offset in self.snapshot_offsets()?.into_iter().rev() {
             let path = self.directory.join(file_name(offset, SUFFIX));
@@ -118,9 +118,9 @@ impl Log {
         Ok(self.snapshot_offsets()?.last().copied().unwrap_or(-1))
     }
 
-    /// Removes snapshots past the log's end. A topic with a looser flush policy may lose its tail
-    /// in a power failure, and a snapshot of lost records must be gone for good before the log
-    /// grows past it with other records.
+    /// Durably removes snapshots past the log's end. A topic with a looser flush policy may lose
+    /// its tail in a power failure, and a snapshot of lost records must be gone before new records
+    /// reuse their offsets.
     fn remove_snapshots_after(&self, end: i64) -> Result<(), StorageError> {
         let lost: Vec<i64> = self
             .snapshot_offsets()?
@@ -184,8 +184,8 @@ impl Log {
                 let batch = ProducerBatch::from_header(&frame.header, marker).ok_or_else(|| {
                     corrupt(frame.position, "a control batch without a readable marker")
                 })?;
-                // A batch is committed as a whole, even if the log start, and with it the committed
-                // offset, lies within it.
+                // Compare base offsets: a batch is committed as a whole, even if the log start, and
+                // hence `committed_offset`, lies within it.
                 let completed = if batch.base_offset < replay.known_to {
                     state.note_past(&batch)
                 } else if batch.base_offset < replay.committed_offset {

@@ -13,10 +13,11 @@ use crate::error::Corruption;
 use crate::frames::{Frame, Frames, Run};
 use crate::segment::{NO_TIMESTAMP, Segment, Source};
 
-/// The batches between an index entry and the wanted one should not take a read each.
+/// The minimum read size, so that skipping from an index entry to the wanted batch does not take
+/// one read per batch.
 const READ_BYTES_MIN: usize = 8 * 1024;
 
-/// Reads a log below an offset that the caller names: the high watermark or the last stable offset.
+/// Reads a log up to a limit that the caller passes: the high watermark or the last stable offset.
 #[derive(Clone)]
 pub struct LogReader {
     pub(super) shared: Arc<Shared>,
@@ -27,14 +28,14 @@ pub struct LogReader {
 /// The result of a read: whole batches, one after another.
 #[derive(Debug, Clone, Default)]
 pub struct ReadSlices {
-    /// The batches' bytes. There is more than one slice if frames that are not for consumers lie
-    /// between the batches, or if the file is not mapped.
+    /// The batches' bytes. There is more than one slice if internal frames lie between the batches,
+    /// or if the file is not mapped.
     pub slices: Vec<Bytes>,
     pub bytes: usize,
-    /// The offset up to which everything that is left has been read: usually that after the last
-    /// batch. It is the offset asked for if there is nothing more.
+    /// The offset at which to continue reading, usually the one after the last batch. It is the
+    /// requested offset if there was nothing to read.
     pub next_offset: i64,
-    /// Whether the limit on bytes ended the read, so that there is more.
+    /// Whether the byte limit ended the read, so more data is available.
     pub limited: bool,
 }
 
@@ -53,7 +54,7 @@ pub enum ReadError {
     Io(#[from] io::Error),
 }
 
-/// A record found by its time.
+/// The result of an offset lookup by timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampOffset {
     pub timestamp: i64,
@@ -70,8 +71,8 @@ impl LogReader {
         }
     }
 
-    /// A reader that checks each batch against its checksum, and tells the log's owner of damage.
-    /// Consumers do this for themselves; code that acts on records in the broker must use this.
+    /// A reader that verifies each batch's checksum, and reports corruption to the log's owner.
+    /// Consumers verify checksums themselves; broker code that acts on records must use this.
     pub fn checking(&self) -> Self {
         Self {
             checks: true,
@@ -79,15 +80,16 @@ impl LogReader {
         }
     }
 
-    /// A reader of the segments that the log has now. It sees appends until the next roll, but
-    /// neither retention nor compaction: removed files keep their disk space until it is dropped.
+    /// A reader of the log's current segments. It includes appends until the next roll, but ignores
+    /// retention and compaction: removed files keep their disk space until it is dropped.
     pub fn snapshot(&self) -> Self {
         let segments = Vec::clone(&self.shared.segments.load());
         Self::new(Arc::new(Shared::new(segments, self.log_start_offset())))
     }
 
-    /// Runs [`Self::read`] and [`Self::aborted_transactions`] without waiting for the disk. `None`
-    /// if they need it; then they belong on a thread that may block.
+    /// Runs `look`, which may call [`Self::read`] and [`Self::aborted_transactions`], without
+    /// blocking on the disk. Returns `None` if it needs the disk; then retry on a thread that may
+    /// block.
     pub fn without_waiting<T>(
         &self,
         look: impl FnOnce(&Self) -> Result<T, ReadError>,
@@ -130,8 +132,8 @@ impl LogReader {
     }
 
     /// Reads whole batches, beginning with the one that contains `offset`, up to `offset_limit`
-    /// (not included) and `bytes_max` bytes. With `at_least_one`, the first batch comes whatever
-    /// its size.
+    /// (exclusive) and `bytes_max` bytes. With `at_least_one`, the first batch may exceed that
+    /// size.
     pub fn read(
         &self,
         offset: i64,
@@ -195,7 +197,7 @@ impl LogReader {
                     (position, i64::from(entry.relative_offset))
                 })
             });
-            // Entries past the limit may be cut off at any time, so they are not even looked at.
+            // Do not read entries past the limit: they may be truncated at any time.
             let mut next_offset = segment.base_offset() + from_offset;
             let mut frames = Frames::new(segment, u64::from(from), usize::MAX);
             loop {
@@ -239,8 +241,8 @@ impl LogReader {
         self.offset_for_timestamp(timestamp, offset_limit)
     }
 
-    /// Notes that a segment is about to be read. To make room for a new one takes time, so a read
-    /// from memory notes only those that are loaded.
+    /// Marks a segment as recently used before a read. Evicting another segment is slow, so a
+    /// memory-only read marks only segments that are already loaded.
     pub(super) fn touch(&self, segment: &Arc<Segment>) {
         if self.source == Source::Disk || segment.is_mapped() {
             self.shared.touch(segment);
@@ -274,12 +276,13 @@ fn read_segment(
     let mut run = Run::default();
     let mut next_offset = None;
     let sealed_end = segment.is_sealed().then(|| segment.next_offset());
-    // Entries past the limit may be cut off at any time, so they are not even looked at.
+    // Do not read entries past the limit: they may be truncated at any time.
     while next_offset.is_none_or(|next| next < offset_limit) {
         let frame = match frames.next() {
             Ok(Some(frame)) => frame,
-            // The first batch of a read has none before it by which to check its offset. If it is
-            // also the segment's last, a wrong offset would let the reader skip it.
+            // Check the last batch against the segment's end offset. If it is also the first one
+            // read, no earlier batch verifies its offset, and a wrong offset would make the reader
+            // skip it.
             Ok(None)
                 if sealed_end
                     .zip(next_offset)
@@ -288,14 +291,14 @@ fn read_segment(
                 return Err(segment.damage(segment.end(), "the last batch has a wrong offset"));
             }
             Ok(None) => break,
-            // The reader gets the batches before a lost sector now, and the error next time.
+            // Return the batches before an unreadable sector. The next read gets the error.
             Err(error) if found.bytes > 0 && Corruption::within(&error).is_some() => {
                 found.limited = true;
                 break;
             }
             Err(error) => return Err(error),
         };
-        // Consumers rely on the base offset, and the batch's own checksum does not cover it.
+        // Check the base offset: consumers rely on it, and the batch checksum does not cover it.
         let base_offset = frame.header.base_offset;
         if next_offset.is_some_and(|next| next != base_offset)
             || base_offset < segment.base_offset()
@@ -308,10 +311,11 @@ fn read_segment(
         }
         next_offset = Some(frame.header.next_offset());
         if frame.header.is_internal() {
-            // No consumer gets to check this. One flipped bit makes a batch look like a gap.
+            // Verify the checksum here, since no consumer receives this frame. One flipped bit can
+            // make a batch look like a compaction gap.
             check(segment, &frame)?;
             found.slices.extend(run.take());
-            // A gap may reach up to the limit. Readers must get past it all the same.
+            // Advance past a compaction gap, even if it extends to `offset_limit`.
             let passed = frame.header.next_offset().min(offset_limit);
             found.next_offset = found.next_offset.max(passed);
             continue;

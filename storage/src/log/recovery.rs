@@ -1,14 +1,14 @@
-//! Opening a log again.
+//! Opens an existing log, and recovers it after a crash.
 //!
-//! Sealed segments were durable before the next one was begun, and their `.ridx` says what they
-//! hold. A sealed segment without a usable `.ridx` is scanned, and any damage in it is corruption.
+//! A sealed segment was synced before the next one was created, and its `.ridx` file describes its
+//! content. One without a usable `.ridx` is scanned, and any invalid data in it is corruption.
 //!
-//! The last segment is trusted if the log was closed cleanly (its `.ridx` is there and fits), and
-//! scanned otherwise. A frame counts if its checksum is right, its offset follows and its term does
-//! not fall. A torn tail is cut off only past the recovery point, up to which the file is known to
-//! have been synced; damage before that point cannot come from a crash. (Bytes that were never
-//! synced may survive in any order, so whole frames after the damage prove nothing.) Far before
-//! that point, only the headers are scanned: readers verify the rest, as in a sealed segment.
+//! The last segment is trusted if the log was closed cleanly (its `.ridx` exists and matches), and
+//! scanned otherwise. A frame is valid if its checksum matches, its offset is contiguous and its
+//! term does not decrease. A torn tail is truncated only past the recovery point, up to which the
+//! file is known to be synced; a crash cannot damage earlier bytes. (Unsynced bytes may survive in
+//! any order, so intact frames after the damage prove nothing.) Far before that point, only headers
+//! are scanned: readers verify the rest, as in a sealed segment.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -37,18 +37,18 @@ use crate::segment_index::SparseIndex;
 /// Bytes that are read at once when checking whether a tail is nothing but zeros.
 const TAIL_READ_BYTES: usize = 256 * 1024;
 
-/// Checksums are verified from so many bytes before the recovery point on.
+/// The scan verifies checksums starting this many bytes before the recovery point.
 const VERIFIED_BYTES: u64 = if cfg!(test) { 1 << 20 } else { 64 << 20 };
 
-/// The findings of opening a log.
+/// What recovery found while opening a log.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// Bytes of a torn tail that were cut off.
     pub truncated_bytes: u64,
     /// Entries that were scanned because the log was not closed cleanly.
     pub scanned_entries: u64,
-    /// Damage that is not a torn tail. The log ends before it and must not be written to: the
-    /// rest of the file is still there.
+    /// Corruption other than a torn tail. The log ends before it, and must not be written to,
+    /// because the rest of the file was not truncated.
     pub corruption: Option<Corruption>,
 }
 
@@ -73,8 +73,8 @@ impl Log {
     }
 }
 
-/// The largest timestamp of the batches before `end`, and the last offset of the first that has it.
-/// The batches from `end` on begin with `next_offset`.
+/// The largest timestamp of the batches before position `end`, and the last offset of the first
+/// batch that has it. `next_offset` is the base offset of the batch at `end`.
 pub(super) fn max_timestamp(
     segment: &Segment,
     end: u64,
@@ -105,24 +105,24 @@ pub(super) fn max_timestamp(
     Ok(largest)
 }
 
-/// The state of an open that is under way.
+/// The working state of `Log::open`.
 struct Opening<'a> {
     disk: Arc<dyn Disk>,
     directory: &'a Path,
     config: LogConfig,
     recovery_point: RecoveryPoint,
-    /// The segments that have a file of aborted transactions.
+    /// The base offsets of the segments that have a `.txnindex` file.
     aborted_files: BTreeSet<i64>,
-    /// Files of aborted transactions without a segment.
+    /// The `.txnindex` files whose segment no longer exists.
     orphans: Vec<PathBuf>,
     report: RecoveryReport,
 }
 
-/// A segment as opening found it.
+/// A segment that recovery has loaded or scanned.
 struct Found {
     segment: Segment,
     places: Vec<FramePlace>,
-    /// Bytes of the log that have no index entry yet.
+    /// The bytes written since the last sparse index entry.
     bytes_since_index: u32,
     first_timestamp: Option<i64>,
     file_bytes: u64,
@@ -149,7 +149,7 @@ impl Opening<'_> {
         let mut replaced = Vec::new();
         for base in bases {
             if base < next.1 {
-                // Compaction has put the content of this segment into the one before it.
+                // Compaction has merged this segment into the previous one, so it is a leftover.
                 replaced.push(base);
                 continue;
             }
@@ -214,9 +214,9 @@ impl Opening<'_> {
         };
         log.shared.publish_remote(checkpoint.remote);
         log.note_compacted(compacted_to);
-        // The log start is durable at once, but with a looser flush policy the records before it
-        // can be lost; the start moves back to the log's end then. A log that replaced another may
-        // end before its start for a while: it gets the rest from its leader.
+        // Clamp the log start offset to the log's end: the start is durable at once, but a looser
+        // flush policy can lose records before it. Exempt a log that replaced another, which may
+        // end before its start until it gets the rest from its leader.
         if checkpoint.producers_offset < 0 {
             let end = log.next_offset();
             log.shared.log_start_offset.fetch_min(end, Ordering::AcqRel);
@@ -232,7 +232,7 @@ impl Opening<'_> {
         Ok((log, self.report))
     }
 
-    /// Finishes a replacement of the log that a crash interrupted. Nothing of the old log counts.
+    /// Finishes a replacement of the log that a crash interrupted, by discarding the old log.
     fn finish_replacing(&mut self, checkpoint: &mut StartCheckpoint) -> Result<(), StorageError> {
         remove_log(&*self.disk, self.directory, checkpoint.producers_offset)
             .map_err(|error| StorageError::io("replace the log in", self.directory, error))?;
@@ -241,7 +241,7 @@ impl Opening<'_> {
         checkpoint.write(&*self.disk, self.directory)
     }
 
-    /// The corruption if the recovery point lies in a segment after all that are there.
+    /// Reports corruption if the recovery point lies in a missing segment past the last one.
     fn lost_end(&self, start: LogStart, bases: &[i64]) -> Option<Corruption> {
         let SyncedPoint {
             base_offset,
@@ -255,8 +255,8 @@ impl Opening<'_> {
         })
     }
 
-    /// Finishes a compaction that a crash interrupted after the new segment had come in, and
-    /// removals of segments.
+    /// Removes the files that a crash left behind: segments already replaced by compaction, and
+    /// `.txnindex` files of removed segments.
     fn remove_replaced(&self, bases: &[i64]) -> Result<(), StorageError> {
         let failed = |error| StorageError::io("remove", self.directory, error);
         for path in &self.orphans {
@@ -269,8 +269,8 @@ impl Opening<'_> {
         Ok(())
     }
 
-    /// The base offsets of the segments, in rising order. Segments before the log's start are
-    /// removed: a crash may have come between moving the start and removing them.
+    /// Lists the segments' base offsets in ascending order. Removes segments before the log's
+    /// start, which a crash between moving the start and removing them leaves behind.
     fn segment_bases(&mut self, start: LogStart) -> Result<Vec<i64>, StorageError> {
         let failed = |error| StorageError::io("list", self.directory, error);
         let mut bases: Vec<i64> = Vec::new();
@@ -295,8 +295,8 @@ impl Opening<'_> {
         Ok(bases)
     }
 
-    /// Opens a segment by its `.ridx`; `None` if that is damaged or does not fit the log file and
-    /// the segments before.
+    /// Opens a segment from its `.ridx` file, without a scan. `None` if that file is corrupt, or
+    /// does not match the log file and the preceding segments.
     fn trusted(
         &self,
         base: i64,
@@ -351,14 +351,14 @@ impl Opening<'_> {
             segment.seal();
             return Ok(segment);
         }
-        // Compaction may have moved the frames since a recovery point in this segment was written.
+        // Ignore any recovery point in this segment: compaction may have moved its frames since.
         let found = self.scan(base, next, (0, file_bytes), epochs)?;
         let end = found.segment.end();
         if end < file_bytes
             && self.report.corruption.is_none()
             && self.is_zero(&found.segment, file_bytes)?
         {
-            // A truncation left these zeros when the segment was active. Nobody has it mapped now.
+            // Trim the zeros left by a truncation of the then active segment. It is not mapped yet.
             found
                 .segment
                 .file()
@@ -396,8 +396,8 @@ impl Opening<'_> {
             .exists(&path)
             .map_err(|error| StorageError::io("open", &path, error))?;
         if cut_short || !exists {
-            // After corruption the log goes no further, so the last segment is empty. Without a
-            // file, the crash came before the creation of the first segment was durable.
+            // Use an empty active segment. Either the log ends early at corruption, or the file is
+            // missing because a crash came before the first segment's creation was durable.
             let segment = self.segment(&empty_summary(next.1, next.0));
             if !exists && !cut_short {
                 let file = self
@@ -434,7 +434,8 @@ impl Opening<'_> {
             return Ok(Found {
                 segment,
                 places,
-                // The true value is unknown. The next index entry comes at most one interval late.
+                // The true value is unknown, so the next index entry may be up to one interval
+                // late.
                 bytes_since_index: 0,
                 first_timestamp,
                 file_bytes,
@@ -483,8 +484,8 @@ impl Opening<'_> {
         .has_aborted_file(self.aborted_files.contains(&summary.base_offset))
     }
 
-    /// Reads a segment from its beginning to the first frame that does not count. Frames before
-    /// `synced` must have the terms that the recovery point names.
+    /// Scans a segment up to its first invalid frame. Frames before position `synced` must have the
+    /// terms that the recovery point records.
     fn scan(
         &mut self,
         base: i64,
@@ -495,8 +496,8 @@ impl Opening<'_> {
         let (first_index, _) = next;
         epochs.truncate_from(first_index);
         let mut last_term = epochs.latest().map_or(Term(0), |latest| latest.term);
-        // The scan needs a segment whose whole file is published. Readers get another one, which
-        // ends after the last frame that counts.
+        // Scan through a separate `Segment` that exposes the whole file. The one for readers ends
+        // after the last valid frame.
         let whole = self.segment(&SegmentSummary {
             log_bytes: file_bytes,
             ..empty_summary(base, first_index)
@@ -579,14 +580,14 @@ impl Opening<'_> {
 }
 
 impl Log {
-    /// Cuts off the bytes that recovery did not accept, and has the rest synced: after a crash of
-    /// the process alone, the tail may be only in the page cache, and records that are served must
-    /// not be lost later.
+    /// Truncates the bytes that recovery rejected, and marks the rest for the next sync. After a
+    /// process crash, the tail may be only in the page cache, and records that are served must not
+    /// be lost later.
     fn settle_tail(&mut self, file_bytes: u64, scanned: bool) -> Result<(), StorageError> {
         let directory = self.directory.clone();
         let failed = |error| StorageError::io("recover", &directory, error);
         let end = self.active.end();
-        // Nobody has mapped the file yet, so it may become shorter.
+        // The file is not mapped yet, so it is safe to shorten it.
         if file_bytes > end {
             let file = self.active.file().map_err(failed)?;
             file.set_len(end).map_err(failed)?;
@@ -606,14 +607,14 @@ impl Log {
             rewrite(&*file, 0..file.len().map_err(failed)?).map_err(failed)?;
             self.mark_dirty(file);
         }
-        // A truncation may have been interrupted between removing a segment and making the removal
-        // durable. That segment must not reappear after newer entries.
+        // Sync the directory: an interrupted truncation may have removed a segment without making
+        // that durable, and the segment must not reappear after newer entries.
         self.dirty_directories.push(self.directory.clone());
         Ok(())
     }
 }
 
-/// Loads the places of a segment that will be appended to; `None` if any of them is damaged.
+/// Loads the frame locations of a segment that will be appended to; `None` if any is corrupt.
 fn with_places(segment: Segment) -> Option<(Segment, Vec<FramePlace>)> {
     let count = segment.frame_count();
     let mut places = Vec::with_capacity(count);
@@ -653,8 +654,8 @@ fn is_torn(error: &io::Error) -> bool {
     )
 }
 
-/// Makes the recovery point file durable, which may not be synced yet. Recovery needs it to tell
-/// damage from a torn tail.
+/// Makes the recovery point file durable, as it may not be synced yet. Recovery needs it to
+/// distinguish corruption from a torn tail.
 fn keep_recovery_point(disk: &dyn Disk, directory: &Path) -> std::io::Result<()> {
     let path = directory.join(RECOVERY_POINT_FILE);
     if disk.exists(&path)? {

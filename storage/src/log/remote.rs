@@ -1,7 +1,7 @@
 //! The part of a log that is in a remote store: its older tier, or its backup.
 //!
-//! A [`RemoteLog`] is the payload of a Raft entry, and the newest one is saved with the log's
-//! start. Retention removes no segment of a tiered log that it does not cover.
+//! A [`RemoteLog`] is the payload of a Raft entry, and the newest one is saved in the log start
+//! checkpoint. Retention removes a segment of a tiered log only once that state covers it.
 //!
 //! ```text
 //! remote log   version u8 = 0 | phase u8 | revision u64 | generation u64 | start offset i64 |
@@ -32,34 +32,37 @@ use crate::error::StorageError;
 
 const VERSION: u8 = 0;
 
-/// What a partition has in the store.
+/// The state of a partition's data in the remote store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RemoteLog {
     pub phase: Phase,
-    /// The Raft index of the entry with this state. The entry itself has that of the state before.
+    /// The Raft index of the entry that carries this state. In the entry's own payload, it is the
+    /// revision of the previous state.
     pub revision: u64,
-    /// Random, and part of the name of every object. A partition that begins again at offset 0
-    /// gets another one, and so leaves the earlier objects alone.
+    /// A random id that is part of every object's name. A partition that restarts at offset 0 gets
+    /// a new one, so that it does not touch the earlier objects.
     pub generation: u64,
     /// The log start offset of both tiers together. DeleteRecords may move it past the end.
     pub start_offset: i64,
-    /// Every record from the start up to here is in the extents. Never decreases while tiered.
+    /// The extents hold all records from `start_offset` up to this one. Never decreases while
+    /// tiered.
     pub end_offset: i64,
-    /// The position of the first object that retention has not removed.
+    /// The byte position of the first object that retention has not removed.
     pub start_position: u64,
     /// The bytes of all batches that this generation has uploaded.
     pub end_position: u64,
     pub lineage: Lineage,
-    /// A log that is uploaded anew replaces its earlier copy only once it reaches this offset.
+    /// A log that is uploaded again replaces its earlier copy only once the upload reaches this
+    /// offset.
     pub complete_at: i64,
     /// When an upload last reached the last stable offset.
     pub synced_ms: i64,
-    /// The last Raft entry that a restore has given all first replicas; 0 if there is none.
+    /// The last Raft index that a restore wrote to all initial replicas; 0 if there was none.
     pub restored_index: u64,
-    /// A small object that begins at the end offset. Only a restore reads it, and the next upload
+    /// A small object that begins at `end_offset`. Only a restore reads it, and the next upload
     /// replaces it.
     pub tail: Option<Extent>,
-    /// In the order of their offsets.
+    /// The uploaded ranges, in offset order.
     pub extents: Vec<Extent>,
 }
 
@@ -75,20 +78,21 @@ pub enum Phase {
     Backup = 3,
 }
 
-/// The place of a state in its partition's history. It tells the predecessors of a state from the
-/// states of a history that a recovery or a copy of the data directories has left.
+/// The position of a `RemoteLog` state in its partition's history. It distinguishes the state's
+/// predecessors from states on a diverged history, left by a recovery or a copy of the data
+/// directories.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lineage {
-    /// Rises with each state.
+    /// A counter that increases with each new state.
     pub sequence: u64,
-    /// A random id of the leadership that has proposed the state.
+    /// A random id of the leadership period in which the state was proposed.
     pub author: u64,
-    /// That author has proposed all states from this sequence on.
+    /// `author` has proposed all states from this sequence number on.
     pub since: u64,
 }
 
 impl Lineage {
-    /// That of the next state, if this author proposes it.
+    /// The lineage of the next state, if `author` proposes it.
     pub fn next(self, author: u64) -> Self {
         let sequence = self.sequence.saturating_add(1);
         let since = match author == self.author {
@@ -102,20 +106,22 @@ impl Lineage {
         }
     }
 
-    /// Whether a state with this sequence and author is neither this one nor a predecessor.
+    /// Whether the state with `sequence` and `author` is provably neither this one nor a
+    /// predecessor.
     pub fn excludes(self, sequence: u64, author: u64) -> bool {
         sequence > self.sequence || (sequence >= self.since && author != self.author)
     }
 }
 
-/// A range of offsets in the store: at level 0 an object with batches, and above that a page that
-/// lists extents of the level below.
+/// An offset range in the remote store. At level 0 it is an object with batches; at higher levels,
+/// a page that lists extents of the level below.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Extent {
     pub level: u8,
-    /// Random, so that no name is used twice.
+    /// A random id, so that object names are never reused.
     pub id: u64,
-    /// That of the first state to name it. No later state names it unless that one does.
+    /// The lineage sequence of the first state to reference this extent. A later state references
+    /// it only if that one does.
     pub sequence: u64,
     pub base_offset: i64,
     pub end_offset: i64,
@@ -123,7 +129,7 @@ pub struct Extent {
     pub position: u64,
     /// The bytes of the batches in this range.
     pub bytes: u64,
-    /// The size of the index after an object's batches, or that of a page.
+    /// The size of the index that follows an object's batches, or the size of a page.
     pub index_bytes: u32,
     pub max_timestamp: i64,
     /// When the last of the batches was uploaded.
@@ -136,7 +142,7 @@ impl RemoteLog {
         self.end_position.saturating_sub(self.start_position)
     }
 
-    /// Whether the state names objects.
+    /// Whether the state references objects, as a tier or as a backup.
     pub fn is_live(&self) -> bool {
         matches!(self.phase, Phase::Active | Phase::Backup)
     }
@@ -255,7 +261,8 @@ pub fn find_record(
 }
 
 impl Shared {
-    /// Must precede any move of the local start that relies on this state.
+    /// Publishes a remote state to readers. Call this before any move of the local log start that
+    /// relies on that state.
     pub(super) fn publish_remote(&self, remote: Option<Arc<RemoteLog>>) {
         let active = remote.as_ref().filter(|it| it.phase == Phase::Active);
         let start_offset = active.map_or(i64::MAX, |it| it.start_offset);
@@ -266,12 +273,12 @@ impl Shared {
 }
 
 impl Log {
-    /// The newest state that this replica has applied, in any phase.
+    /// The newest remote state that this replica has applied, in any phase.
     pub fn remote(&self) -> Option<Arc<RemoteLog>> {
         self.shared.remote.load_full()
     }
 
-    /// The state of a log that need not be open.
+    /// Reads the remote state from a log's start checkpoint. The log need not be open.
     pub fn saved_remote(
         disk: &dyn Disk,
         directory: &Path,
@@ -279,25 +286,27 @@ impl Log {
         Ok(StartCheckpoint::read(disk, directory)?.remote)
     }
 
-    /// Keeps all records until there is an active [`RemoteLog`].
+    /// If on, retention keeps all records until there is an active [`RemoteLog`].
     pub fn await_uploads(&mut self, is_on: bool) {
         self.shared.awaits_uploads.store(is_on, Ordering::Relaxed);
     }
 
-    /// Takes a committed state, unless a later one is here. Durable when this returns.
+    /// Applies a committed remote state, unless the current one is at least as new. Durable on
+    /// return.
     pub fn set_remote(&mut self, mut remote: RemoteLog) -> Result<(), StorageError> {
         if let Some(old) = self.remote() {
             if old.revision >= remote.revision {
                 return Ok(());
             }
-            // The leader may have decided on the new state before a DeleteRecords was applied.
+            // Never lower the start: the leader may have built the state before a DeleteRecords
+            // applied.
             remote.start_offset = remote.start_offset.max(old.start_offset);
         }
         let offset = remote.start_offset;
         self.move_starts(offset, Some(Arc::new(remote)))
     }
 
-    /// Takes the state that comes with a Raft snapshot. [`Self::start_anew`] saves it.
+    /// Adopts the remote state of a Raft snapshot, in memory only. [`Self::start_anew`] saves it.
     pub fn keep_remote(&mut self, remote: RemoteLog) {
         let old = self.remote();
         if old.is_none_or(|old| old.revision <= remote.revision) {
@@ -324,14 +333,14 @@ impl Log {
         Ok(())
     }
 
-    /// The offset from which on compaction must keep tombstones and markers, since the backup may
-    /// have the records that they end.
+    /// The offset from which compaction must keep tombstones and transaction markers, since the
+    /// backup may hold the records that they delete or complete.
     pub(super) fn backup_end_offset(&self) -> i64 {
         let backup = self.remote().filter(|it| it.phase == Phase::Backup);
         backup.map_or(i64::MAX, |it| it.end_offset)
     }
 
-    /// The offset from which on retention must keep the segments, since the store lacks them.
+    /// The first offset not uploaded yet. Retention must keep the segments from there on.
     pub(super) fn first_unsaved_offset(&self) -> i64 {
         let saved_to = match self.shared.remote.load().as_deref() {
             Some(remote) if remote.phase == Phase::Active => remote.end_offset,
@@ -348,19 +357,19 @@ impl LogReader {
         self.shared.remote.load_full()
     }
 
-    /// The state, if its records are part of the log.
+    /// The remote state, if it is the log's older tier (`Phase::Active`).
     pub fn active_remote(&self) -> Option<Arc<RemoteLog>> {
         self.remote().filter(|it| it.phase == Phase::Active)
     }
 
-    /// The first offset in either tier. [`Self::log_start_offset`] is that of the local segments.
+    /// The first offset in either tier. [`Self::log_start_offset`] covers only local segments.
     pub fn earliest_offset(&self) -> i64 {
         let local = self.log_start_offset();
         local.min(self.shared.remote_start_offset.load(Ordering::Acquire))
     }
 
-    /// The end of the sealed segments, or that of the log if the newest record of the active
-    /// segment is from before `time_ms`.
+    /// The end offset of the sealed segments, or the log's end offset if the active segment's
+    /// newest record is older than `time_ms`.
     pub fn settled_offset(&self, time_ms: i64) -> i64 {
         let segments = self.shared.segments.load();
         let active = segments.last();
@@ -385,7 +394,7 @@ impl LogReader {
         later.map(|segment| segment.end()).sum()
     }
 
-    /// The bytes of both tiers, without a segment of which only a part has been uploaded.
+    /// The size of both tiers together, excluding the local copy of a partly uploaded segment.
     pub fn size_of_both_tiers(&self) -> u64 {
         match self.active_remote() {
             Some(remote) => remote.size_in_bytes() + self.bytes_from(remote.end_offset),

@@ -13,15 +13,15 @@ use crate::ids::RaftIndex;
 use crate::segment::{NO_TIMESTAMP, Segment};
 
 impl Log {
-    /// Keeps a segment past `retention.ms` until the log has a timestamp that is later than the
-    /// segment's by that time. So nothing is deleted while event time stands still.
+    /// If on, a segment past `retention.ms` is kept until the log also has a timestamp more than
+    /// `retention.ms` after the segment's. So nothing is deleted while event time does not advance.
     pub fn age_by_newest_record(&mut self, is_on: bool) {
         let flag = &self.shared.ages_by_newest_record;
         flag.store(is_on, Ordering::Relaxed);
     }
 
-    /// Moves the log start offset up to `offset`, which must be committed. Moving it back is not
-    /// possible and does nothing. The start of a remote log moves too.
+    /// Raises the log start offset to `offset`, which must be committed, in the remote log too. A
+    /// lower offset is ignored.
     pub fn set_log_start_offset(&mut self, offset: i64) -> Result<(), StorageError> {
         if offset <= self.reader().earliest_offset() {
             return Ok(());
@@ -42,7 +42,7 @@ impl Log {
         self.expire_committed(now_ms, offset_limit, committed)
     }
 
-    /// The last entry that is committed for certain if all offsets below `offset_limit` are.
+    /// The last Raft entry that must be committed, given that all offsets below `offset_limit` are.
     fn committed_by_offset(&self, offset_limit: i64) -> Result<RaftIndex, StorageError> {
         let mut committed = self.start.index;
         for segment in self.shared.segments.load().iter() {
@@ -100,8 +100,8 @@ impl Log {
     pub fn expired_count(&self, now_ms: i64, offset_limit: i64, committed: RaftIndex) -> usize {
         let offset_limit = offset_limit.min(self.first_unsaved_offset());
         let segments = self.shared.segments.load();
-        // Segments without any time by which to judge their age: compaction leaves some. They are
-        // older than the next one, and go with it.
+        // Compaction can leave segments without a timestamp, whose age is unknown. They are older
+        // than the next segment, so they expire together with it.
         let (mut timeless, mut timeless_bytes) = (0, 0);
         let mut count = 0;
         let mut excess = self.excess_bytes(&segments);
@@ -140,7 +140,7 @@ impl Log {
             && !self.is_near_newest_record(segment)
     }
 
-    /// See [`Self::age_by_newest_record`].
+    /// Whether [`Self::age_by_newest_record`] keeps this segment from expiring.
     fn is_near_newest_record(&self, segment: &Segment) -> bool {
         let is_near = |other: &Arc<Segment>| {
             let [own_ms, other_ms] = [segment, &**other].map(|it| it.max_timestamp().0);
@@ -181,7 +181,8 @@ impl Log {
         self.dirty_directories.push(self.directory.clone());
         for segment in removed {
             if Arc::strong_count(segment) > 1 {
-                // A snapshot may have it. If this fails, so do the reads of that snapshot.
+                // Pin it, since a snapshot reader may hold it. If pinning fails, that reader's
+                // reads fail.
                 drop(segment.pin(""));
             }
             segment

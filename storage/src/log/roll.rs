@@ -1,6 +1,6 @@
-//! Decides when the active segment ends, by the rules of Kafka's `LogSegment.shouldRoll`.
+//! Decides when to roll the active segment, by the rules of Kafka's `LogSegment.shouldRoll`.
 //!
-//! A roll waits for the disk, so the owner can ask beforehand whether an append brings one.
+//! A roll blocks on the disk, so the owner can check beforehand whether an append will cause one.
 
 use std::sync::atomic::Ordering;
 
@@ -12,31 +12,32 @@ use crate::error::StorageError;
 use crate::segment::NO_TIMESTAMP;
 use crate::segment_index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 
-/// The least age and size of a segment that ends [early](Log::roll_early).
+/// The minimum age and size of a segment that is rolled [early](Log::roll_early).
 const EARLY_MS: i64 = 30_000;
 const EARLY_BYTES: u64 = 64 << 10;
-/// The least size of a segment that ends because the log starts inside it.
+/// The minimum size of a segment that is rolled because the log start offset lies inside it.
 const PARTLY_DELETED_BYTES: u64 = 1 << 20;
 
-/// Why a segment ends.
+/// The reason for rolling a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Roll {
     Full,
-    /// See [`Log::postpone_roll`].
+    /// The segment is old enough to roll. This roll can be delayed with [`Log::postpone_roll`].
     Old,
 }
 
-/// The base offset of a segment that takes appends although it is too old.
+/// The base offset of the segment whose time-based roll is postponed, if any.
 pub(super) type Postponement = Option<i64>;
 
 impl Log {
-    /// Also ends the active segment once it is larger than all others together, so that a small
-    /// table is compacted soon. Each such segment doubles the log, so a large table gets few.
+    /// If on, also rolls the active segment once it is larger than all others together, so that a
+    /// small table is compacted soon. Each such segment doubles the log, so a large table gets few.
     pub fn roll_early(&mut self, is_on: bool) {
         self.shared.rolls_early.store(is_on, Ordering::Relaxed);
     }
 
-    /// Whether an append of so many bytes, with this largest timestamp, is likely to roll.
+    /// Predicts whether, and why, appending `bytes` with this largest `timestamp` will cause a
+    /// roll.
     pub fn roll_ahead(&self, bytes: u64, timestamp: i64, now_ms: i64) -> Option<Roll> {
         if self.is_full_at(self.active.end() + bytes) {
             return Some(Roll::Full);
@@ -44,7 +45,7 @@ impl Log {
         (self.has_records() && self.is_old_for(timestamp, now_ms)).then_some(Roll::Old)
     }
 
-    /// Lets the active segment take appends whatever its age, until [`Self::roll_if_postponed`].
+    /// Suspends time-based rolling of the active segment until [`Self::roll_if_postponed`].
     pub fn postpone_roll(&mut self) {
         self.postponement = Some(self.active.base_offset());
     }
@@ -62,13 +63,13 @@ impl Log {
         }
     }
 
-    /// Whether the active segment has records and is older than `segment.ms` by the clock. Appends
-    /// go by the records' times, which stand still in a quiet log.
+    /// Whether the active segment has records and is older than `segment.ms` by the wall clock.
+    /// Appends check record timestamps instead, which do not advance in an idle log.
     pub fn is_old(&self, now_ms: i64) -> bool {
         self.has_records() && self.is_old_for(NO_TIMESTAMP, now_ms)
     }
 
-    /// Seals the active segment if it [`Self::is_old`].
+    /// Rolls the active segment if [`Self::is_old`] is true.
     pub fn roll_if_old(&mut self, now_ms: i64) -> Result<(), StorageError> {
         match self.is_old(now_ms) && !self.failed {
             true => self.roll(now_ms),
@@ -78,8 +79,8 @@ impl Log {
 
     /// Whether the next entry needs a new segment.
     pub(super) fn must_roll(&self, position: u64, header: &BatchHeader, now_ms: i64) -> bool {
-        // A segment is named by its base offset, so the next one needs another. A segment that
-        // holds only entries without records is therefore not rolled.
+        // Never roll a segment that has no records: segments are named by base offset, so the next
+        // one would get the same name.
         if header.base_offset == self.active.base_offset() {
             return false;
         }
@@ -117,13 +118,16 @@ impl Log {
         is_old && !self.has_postponed_roll()
     }
 
-    /// Only whole segments are removed, so deleted records would stay until the segment is full.
+    /// Whether the log start lies inside a large enough active segment. It is then rolled early,
+    /// since only whole segments are removed and the deleted records would otherwise stay until it
+    /// is full.
     fn is_partly_deleted(&self) -> bool {
         self.active.end() >= PARTLY_DELETED_BYTES
             && self.log_start_offset() > self.active.base_offset()
     }
 
-    /// See [`Self::roll_early`].
+    /// Whether [`Self::roll_early`] is on and the active segment exceeds all others together in
+    /// size.
     fn has_doubled(&self) -> bool {
         let bytes = self.active.end();
         if bytes < EARLY_BYTES || !self.shared.rolls_early.load(Ordering::Relaxed) {
@@ -134,9 +138,9 @@ impl Log {
         sizes.try_fold(2 * bytes, u64::checked_sub) > Some(0)
     }
 
-    /// By how much `segment.ms` is shorter for the active segment. A hash instead of a random
-    /// number: partitions that were created together still roll apart, and a simulation can be
-    /// repeated.
+    /// The jitter to subtract from `segment.ms` for the active segment. It is a hash rather than
+    /// random: partitions created together still roll at different times, and simulations are
+    /// repeatable.
     fn jitter_ms(&self) -> i64 {
         let jitter_max = self.config.segment_jitter_ms.min(self.config.segment_ms);
         if jitter_max <= 0 {
@@ -145,7 +149,7 @@ impl Log {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(self.directory.as_os_str().as_encoded_bytes());
         hasher.update(&self.active.base_offset().to_be_bytes());
-        // Kafka's bound: less than the jitter itself.
+        // As in Kafka, the result is strictly less than the configured jitter.
         i64::from(hasher.finalize()) % jitter_max
     }
 }

@@ -9,18 +9,18 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::journal::{Step, Tail};
 
-/// Files and directories to sync. Running it may take as long as the device takes.
+/// A pending sync of files and directories. Running it blocks until the disk has finished.
 pub struct SyncTicket {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) files: Vec<Arc<dyn DiskFile>>,
     pub(super) directories: Vec<PathBuf>,
     pub(super) name: PathBuf,
     pub(super) scope: SyncScope,
-    /// Where a successful run notes how much of a file is durable.
+    /// A counter of a file's durable bytes, and the value that a successful run raises it to.
     pub(super) mark: Option<(Arc<AtomicU64>, u64)>,
-    /// The bytes that the ticket of a log is to make durable, if they are few.
+    /// A copy of the log's unsynced appends, if they are small enough for the journal.
     pub(super) tail: Option<Tail>,
-    /// Only a journal's tickets have this.
+    /// The journal operation to run. Set only in a journal's tickets.
     pub(super) step: Option<Step>,
 }
 
@@ -55,12 +55,12 @@ impl SyncTicket {
         self
     }
 
-    /// Whether [`crate::journal::Journal::write`] takes this ticket.
+    /// Whether [`crate::journal::Journal::write`] accepts this ticket.
     pub fn fits_journal(&self) -> bool {
         self.for_journal().is_some()
     }
 
-    /// The name of the log, its new bytes and their segment.
+    /// The log's name, its new bytes and their segment file; `None` if the journal cannot be used.
     pub(crate) fn for_journal(&self) -> Option<(&str, &Tail, &Arc<dyn DiskFile>)> {
         match (&self.tail, &self.files[..], &self.directories[..]) {
             (Some(tail), [file], []) => Some((self.name.file_name()?.to_str()?, tail, file)),
@@ -68,7 +68,7 @@ impl SyncTicket {
         }
     }
 
-    /// Takes over a later ticket of the same log, so that each file is synced once.
+    /// Merges a later ticket of the same log into this one, so that each file is synced once.
     pub fn absorb(&mut self, later: Self) {
         for file in later.files {
             if !self.files.iter().any(|known| Arc::ptr_eq(known, &file)) {
@@ -89,8 +89,8 @@ impl SyncTicket {
         self.scope
     }
 
-    /// Syncs. After an error it is unknown what the files hold, and a second try that succeeds
-    /// proves nothing.
+    /// Syncs the files and directories. After an error the files' content is unknown, and a
+    /// successful retry does not prove that it is durable.
     pub fn run(&self) -> Result<(), StorageError> {
         let failed = |error| StorageError::io("sync", &self.name, error);
         let sync_files = || self.files.iter().try_for_each(|file| file.sync_data());

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! The file is never synced, and earlier versions ignore it. Records that it does not cover count
-//! as written when the log was opened, so its loss can only delay a deletion. File times are not
-//! used, since compaction and backups change them.
+//! as written when the log was opened, so its loss can only delay a deletion. File modification
+//! times are not used, since compaction and backups change them.
 
 use std::sync::atomic::Ordering;
 
@@ -20,7 +20,7 @@ use crate::segment::{NO_TIMESTAMP, Segment, read_whole};
 
 pub(super) const WRITE_TIMES_FILE: &str = "write-times-checkpoint";
 
-/// The value of `Log::write_times_saved_to` while the file does not fit the segments.
+/// The value of `Log::write_times_saved_to` while the file does not match the segments.
 pub(super) const UNSAVED: i64 = -1;
 
 impl Shared {
@@ -33,7 +33,8 @@ impl Shared {
         let (written_ms, (timestamp, _)) = (segment.write_times().1, segment.max_timestamp());
         match self.ages_by_write_time() {
             true => written_ms,
-            // The store keeps the records, so a timestamp in the future need not keep them here.
+            // Cap at the write time: the remote store keeps the records, so a future timestamp need
+            // not keep them on the local disk.
             false if self.awaits_uploads.load(Ordering::Relaxed) => timestamp.min(written_ms),
             false => timestamp,
         }
@@ -50,8 +51,8 @@ impl LogReader {
 }
 
 impl Log {
-    /// Makes retention, `segment.ms` and the compaction lags count from when records were appended
-    /// here. The owner must then call [`Self::save_write_times`] regularly.
+    /// If on, retention, `segment.ms` and the compaction lags count from when this replica appended
+    /// the records. The owner must then call [`Self::save_write_times`] regularly.
     pub fn age_by_write_time(&mut self, is_on: bool) {
         let flag = &self.shared.ages_by_write_time;
         flag.store(is_on, Ordering::Relaxed);
@@ -62,7 +63,7 @@ impl Log {
         self.shared.ages_by_write_time() && self.write_times_saved_to < high_watermark
     }
 
-    /// Saves the write times of the committed records. Others may be replaced at the same offsets.
+    /// Saves the write times of committed records only, since uncommitted ones may be replaced.
     pub fn save_write_times(&mut self, high_watermark: i64) -> Result<(), StorageError> {
         if !self.has_unsaved_write_times(high_watermark) {
             return Ok(());
@@ -82,14 +83,14 @@ impl Log {
         Ok(())
     }
 
-    /// Gives the segments of a log that was just opened their write times.
+    /// Restores the segments' write times from the checkpoint after the log is opened.
     pub(super) fn load_write_times(&mut self, now_ms: i64) -> Result<(), StorageError> {
         let path = self.directory.join(WRITE_TIMES_FILE);
         let bytes = read_whole(&*self.disk, &path).unwrap_or_default();
         let mut saved = parse(&bytes).unwrap_or_default();
         let end = self.next_offset();
         if saved.last().is_some_and(|line| line.end > end) {
-            // With deferred syncs, committed records can be lost. Others will take their offsets.
+            // Remove the file: deferred syncs lost committed records, whose offsets will be reused.
             self.remove_if_there(&path)?;
             saved.retain(|line| line.end <= end);
         } else {
@@ -98,7 +99,7 @@ impl Log {
         let segments = self.shared.segments.load();
         for segment in segments.iter() {
             let (base, end) = (segment.base_offset(), segment.next_offset());
-            // Compaction may have merged the segments of several lines.
+            // A segment may span several checkpoint lines, if compaction has merged segments.
             let mut lines = saved
                 .iter()
                 .skip(saved.partition_point(|it| it.end <= base));
@@ -112,7 +113,7 @@ impl Log {
         Ok(())
     }
 
-    /// When the active segment got its first record.
+    /// When the active segment's first record was written.
     pub(super) fn first_write_ms(&self) -> Option<i64> {
         let (first_ms, _) = self.active.write_times();
         (first_ms != NO_TIMESTAMP).then_some(first_ms)

@@ -27,7 +27,7 @@ pub struct ProducerEntry {
     pub coordinator_epoch: i32,
     /// First offset of the transaction that is open.
     pub current_transaction_first_offset: Option<i64>,
-    /// When the last batch was applied here, by this broker's clock, in ms; for expiry alone.
+    /// When the last batch was applied, by this broker's clock, in ms. Used only for expiry.
     pub last_seen_ms: i64,
 }
 
@@ -36,7 +36,7 @@ pub struct ProducerEntry {
 pub struct BatchMetadata {
     pub last_sequence: i32,
     pub last_offset: i64,
-    /// Last offset less first offset; it is also last sequence less first sequence.
+    /// Last offset minus first offset, which equals last sequence minus first sequence.
     pub offset_delta: i32,
     pub timestamp: i64,
 }
@@ -66,7 +66,8 @@ impl ProducerEntry {
         self.batches.back().map_or(-1, |batch| batch.last_offset)
     }
 
-    /// Whether a client's batch comes too early: earlier batches of its epoch are still missing.
+    /// Whether a client's batch skips sequence numbers, so earlier batches of its epoch are
+    /// missing.
     pub fn is_before_gap(&self, batch: &ProducerBatch) -> bool {
         if batch.base_sequence <= 0 || batch.producer_epoch < self.producer_epoch {
             return false;
@@ -76,7 +77,7 @@ impl ProducerEntry {
             false => NO_SEQUENCE,
         };
         let ahead = i64::from(batch.base_sequence) - (i64::from(last) + 1);
-        // Sequences form a ring: one that is more than half of it ahead counts as behind.
+        // Sequences wrap around: one more than half the range ahead counts as behind.
         (1..SEQUENCES / 2).contains(&ahead.rem_euclid(SEQUENCES))
     }
 
@@ -139,7 +140,7 @@ impl ProducerEntry {
             AppendOrigin::Marker {
                 transaction_version: 2..,
             } => {
-                // A marker may be written again because its answer was lost. That does no harm
+                // Allow a retry of a marker whose response was lost, which is harmless
                 // (KAFKA-19999).
                 let is_retry = batch.producer_epoch == self.producer_epoch
                     && self.current_transaction_first_offset.is_none();
@@ -149,7 +150,7 @@ impl ProducerEntry {
         }
     }
 
-    /// Whether a transaction of that epoch is open.
+    /// Whether the producer has an open transaction in `producer_epoch`.
     pub fn is_in_transaction(&self, producer_epoch: i16) -> bool {
         self.current_transaction_first_offset.is_some() && self.producer_epoch == producer_epoch
     }
@@ -215,7 +216,7 @@ impl BatchMetadata {
         self.last_offset - i64::from(self.offset_delta)
     }
 
-    /// -1 if the batch had no sequence.
+    /// The sequence of the batch's first record; -1 if the batch had no sequence.
     pub fn base_sequence(&self) -> i32 {
         if self.last_sequence < 0 {
             return NO_SEQUENCE;
@@ -224,7 +225,7 @@ impl BatchMetadata {
     }
 }
 
-/// How many sequences there are before they begin with 0 again.
+/// The number of sequence values before they wrap around to 0.
 const SEQUENCES: i64 = 1 << 31;
 
 /// Whether `next` is the sequence right after `last`; 0 follows `i32::MAX`.
@@ -232,7 +233,7 @@ pub fn sequence_follows(last: i32, next: i32) -> bool {
     i64::from(next) == i64::from(last) + 1 || (next == 0 && last == i32::MAX)
 }
 
-/// The sequence `steps` before `sequence`, in the ring 0..=2^31-1. Both are not negative.
+/// `sequence - steps`, wrapping within 0..=2^31-1. Neither argument may be negative.
 pub fn sequence_before(sequence: i32, steps: i32) -> i32 {
     if sequence >= steps {
         sequence - steps
@@ -241,7 +242,7 @@ pub fn sequence_before(sequence: i32, steps: i32) -> i32 {
     }
 }
 
-/// The sequence `steps` after `sequence`, in the ring 0..=2^31-1. Both are not negative.
+/// `sequence + steps`, wrapping within 0..=2^31-1. Neither argument may be negative.
 pub(super) fn sequence_after(sequence: i32, steps: i32) -> i32 {
     if sequence > i32::MAX - steps {
         steps - (i32::MAX - sequence) - 1

@@ -31,10 +31,9 @@ pub use verification::{Verification, VerificationGuard, Verifications};
 #[derive(Clone, Debug, Default)]
 pub struct ProducerState {
     committed: HashMap<i64, ProducerEntry>,
-    /// First offset of each open transaction in the committed layer -> its producer.
+    /// Maps the first offset of each open transaction in the committed layer to its producer id.
     open_transactions: BTreeMap<i64, i64>,
-    /// Entries as they will be once everything in flight commits, only for producers with a batch
-    /// in flight.
+    /// For each producer with a batch in flight: its entry as it will be once those batches commit.
     tips: HashMap<i64, Tip>,
     in_flight: VecDeque<ProducerBatch>,
     committed_end_offset: i64,
@@ -68,13 +67,13 @@ pub enum ProducerBatchKind {
     EndTransaction(TransactionMarker),
 }
 
-/// The batch of a producer that compaction must not remove: without it, a replica that knows the
-/// producer from the log alone would not know the producer's last sequence or epoch.
+/// A producer's batches that compaction must keep, so that a replica that rebuilds the producer
+/// state from the log alone still finds its last sequence and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastBatch {
-    /// The last offset of the oldest batch that the producer may send again.
+    /// The last offset of the oldest batch that the producer may retry.
     Data(i64),
-    /// The markers of this epoch; the producer has written nothing since.
+    /// Keep the transaction markers of this epoch; the producer has written no data since.
     Marker(i16),
 }
 
@@ -85,8 +84,8 @@ pub enum AppendOrigin {
     /// A group coordinator on this broker: epochs are checked, sequences are not.
     Coordinator,
     /// A transaction coordinator that ends a transaction. From transaction version 2 on (KIP-890)
-    /// it raises the producer's epoch first, so a marker with an epoch that was seen before is
-    /// late.
+    /// it bumps the producer's epoch first, so a marker with an epoch that was seen before is
+    /// stale.
     Marker {
         transaction_version: i8,
     },
@@ -94,19 +93,20 @@ pub enum AppendOrigin {
     Mirror,
 }
 
-/// The decision on a batch that is to be appended.
+/// The result of checking a batch before it is appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// New: append it.
+    /// The batch is new, so append it.
     Append,
-    /// Appended and committed before: answer success with the first append's offsets.
+    /// A duplicate of a committed batch: respond with success and the original offsets.
     Duplicate(AppendedBatch),
-    /// Appended before, not yet committed: answer when `last_offset` commits, fail if it does not.
+    /// A duplicate of an uncommitted batch: respond when `last_offset` commits, fail if it does
+    /// not.
     DuplicateInFlight(AppendedBatch),
     Error(ProducerStateError),
 }
 
-/// Where an earlier append of the same batch lies.
+/// The offsets and timestamp of the original append of a duplicate batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendedBatch {
     pub base_offset: i64,
@@ -115,7 +115,7 @@ pub struct AppendedBatch {
     pub timestamp: i64,
 }
 
-/// Why a batch is refused. The comment names the Kafka error code that the client is sent.
+/// Why a batch is rejected. Each variant's comment names the Kafka error code for the client.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProducerStateError {
     /// `OUT_OF_ORDER_SEQUENCE_NUMBER`
@@ -172,7 +172,7 @@ pub struct CompletedTransaction {
     /// Offset of the marker.
     pub last_offset: i64,
     pub result: TransactionResult,
-    /// The last stable offset once this transaction is out of the way (a `.txnindex` field).
+    /// The last stable offset after this transaction has ended (a `.txnindex` field).
     pub last_stable_offset: i64,
 }
 
@@ -211,7 +211,7 @@ impl ProducerState {
     }
 
     /// Records a batch that the leader has appended at `batch.base_offset` and not yet committed.
-    /// Batches come in offset order.
+    /// Batches must be added in offset order.
     pub fn append_in_flight(&mut self, batch: ProducerBatch) {
         assert!(
             batch.base_offset >= self.committed_end_offset
@@ -277,12 +277,12 @@ impl ProducerState {
         completed
     }
 
-    /// Looks for the end of a transaction in a batch that the state already covers. This is for a
-    /// log that begins before the snapshot of the state that its leader sent: the snapshot does not
-    /// say which transactions had ended. Batches come in offset order.
+    /// Returns the transaction that `batch` ends, if any, for a batch that the state already
+    /// covers. This is needed if the log begins before the leader's snapshot, which does not list
+    /// completed transactions. Batches must be passed in offset order.
     ///
-    /// Where the transaction began is not known either, so the end of the producer's previous
-    /// transaction is taken: the producer has written nothing else in between.
+    /// The transaction's first offset is unknown too, so the offset after the producer's previous
+    /// marker is used. That is safe, since the producer wrote nothing else in between.
     pub fn note_past(&mut self, batch: &ProducerBatch) -> Option<CompletedTransaction> {
         let ProducerBatchKind::EndTransaction(marker) = batch.kind else {
             return None;
@@ -295,20 +295,20 @@ impl ProducerState {
             first_offset: ended_before.unwrap_or(0),
             last_offset: batch.last_offset,
             result: marker.result,
-            // Other transactions, unknown here, may have been open since any offset, so readers
-            // must search on.
+            // Use 0, so that readers keep searching: unknown transactions may have been open since
+            // any offset.
             last_stable_offset: 0,
         })
     }
 
-    /// Forgets what is in flight: the leader was deposed, or the append was lost.
+    /// Discards all in-flight batches, because the leader was deposed or the append was lost.
     pub fn drop_in_flight(&mut self) {
         self.in_flight.clear();
         self.tips.clear();
     }
 
-    /// Forgets what is in flight at `offset` and above: those appends were lost, the earlier ones
-    /// are in the log and will be committed.
+    /// Discards the in-flight batches at `offset` and above, whose appends were lost. The earlier
+    /// ones are in the log and will be committed.
     pub fn drop_in_flight_from(&mut self, offset: i64) {
         let mut kept = std::mem::take(&mut self.in_flight);
         self.tips.clear();
@@ -318,10 +318,10 @@ impl ProducerState {
         }
     }
 
-    /// Forgets producers not heard of for `producer_id_expiration_ms`
+    /// Removes producers that were inactive for `producer_id_expiration_ms`
     /// (`producer.id.expiration.ms`), except those with an open transaction or a batch in flight.
-    /// Returns how many were removed. Unlike Kafka, age is counted from when the batch was applied,
-    /// not from its own timestamp: a producer of old records keeps its duplicate window.
+    /// Returns how many were removed. Unlike in Kafka, age counts from when the batch was applied,
+    /// not from its timestamp, so a producer of old records keeps its duplicate detection.
     pub fn expire(&mut self, now_ms: i64, producer_id_expiration_ms: i64) -> usize {
         let before = self.committed.len();
         let tips = &self.tips;
@@ -333,8 +333,9 @@ impl ProducerState {
         before - self.committed.len()
     }
 
-    /// Notes that offsets below `log_start_offset` are gone. Producers stay (KIP-360), and so do
-    /// open transactions that began there: the rest of their records is as undecided as before.
+    /// Records that offsets below `log_start_offset` are deleted. Producers are kept (KIP-360), and
+    /// so are open transactions that began there, since their remaining records are still
+    /// undecided.
     pub fn advance_log_start(&mut self, log_start_offset: i64) {
         self.committed_end_offset = self.committed_end_offset.max(log_start_offset);
     }
@@ -374,7 +375,7 @@ impl ProducerState {
         self.committed.values()
     }
 
-    /// For compaction: where each known producer's last batches lie.
+    /// The batches that compaction must keep, keyed by producer id.
     pub fn last_batches(&self) -> HashMap<i64, LastBatch> {
         let last = self.committed.values().map(|entry| {
             let last = match entry.batches.front() {
@@ -386,7 +387,7 @@ impl ProducerState {
         last.collect()
     }
 
-    /// How many producers the committed layer knows.
+    /// The number of producers in the committed layer.
     pub fn producer_count(&self) -> usize {
         self.committed.len()
     }
@@ -447,8 +448,8 @@ impl ProducerState {
 }
 
 impl ProducerBatch {
-    /// Takes the needed fields from a validated header. `None` if the batch has no producer id, or
-    /// is a control batch without `marker`, the content of its one record.
+    /// Builds the batch from a validated header. `marker` is the content of a control batch's one
+    /// record. `None` if the batch has no producer id, or is a control batch without `marker`.
     pub fn from_header(header: &BatchHeader, marker: Option<TransactionMarker>) -> Option<Self> {
         let kind = match (header.is_control(), marker) {
             _ if !header.has_producer_id() => return None,
@@ -470,7 +471,7 @@ impl ProducerBatch {
     }
 
     /// A transactional batch that a coordinator writes on a producer's behalf. It has no sequence,
-    /// and no place in the log yet.
+    /// and no offsets yet.
     pub fn unsequenced(producer_id: i64, producer_epoch: i16) -> Self {
         Self {
             producer_id,

@@ -15,7 +15,7 @@
 //! ```
 //!
 //! Kafka's part has only the last batch of each producer, so after a restart a client that retries
-//! an older one gets an error. The part that we add keeps the whole window.
+//! an older one would get an error. Our extension stores all of the last five batches.
 
 use thiserror::Error;
 
@@ -88,8 +88,8 @@ impl ProducerState {
         bytes
     }
 
-    /// The state saved in a snapshot file whose name says `committed_end_offset`. If the file does
-    /// not say when producers were last seen, because Kafka wrote it, `now_ms` is taken.
+    /// Decodes a snapshot file. `committed_end_offset` is the offset in its name. A file written by
+    /// Kafka has no last-seen times, so `now_ms` is used for them.
     pub fn from_snapshot(
         bytes: &[u8],
         committed_end_offset: i64,

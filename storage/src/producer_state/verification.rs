@@ -1,20 +1,20 @@
 //! Transactions that a leader is verifying with their coordinator (KIP-890): the rules of Kafka's
 //! `VerificationStateEntry`, as a pure state machine.
 //!
-//! The first batch of a transaction is accepted only after the coordinator has said that the
-//! transaction is open and includes the partition. The leader takes a guard before it asks the
-//! coordinator. A marker that is written meanwhile makes the guard void. Otherwise a batch could
-//! come after the marker that was to end its transaction, and open another that nobody ends.
+//! The first batch of a transaction is accepted only after the coordinator has confirmed that the
+//! transaction is open and includes the partition. The leader takes a guard before it sends that
+//! request, and a marker written in the meantime invalidates the guard. Otherwise a batch could
+//! follow the marker that was to end its transaction, and open a hanging transaction.
 
 use std::collections::HashMap;
 
 use super::{ProducerBatch, ProducerEntry, ProducerStateError};
 
-/// Identifies one verification. The same [`Verifications`] never gives it out twice.
+/// Identifies one verification. Unique within a [`Verifications`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard(u64);
 
-/// A client's batch whose transaction is to be verified: its producer and sequence.
+/// A request to verify the transaction of a client's batch, with its producer and sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verification {
     pub producer_id: i64,
@@ -75,8 +75,8 @@ impl Verifications {
         Some(entry.guard)
     }
 
-    /// Whether a transactional batch may be appended: its transaction is open here, or `guard` says
-    /// that it has been verified since the last marker.
+    /// Whether a transactional batch may be appended: its transaction is already open in this
+    /// partition, or `guard` proves that it was verified since the last marker.
     pub fn allows(
         &self,
         batch: &ProducerBatch,
@@ -90,9 +90,8 @@ impl Verifications {
         known.is_some_and(|entry| Some(entry.guard) == guard)
     }
 
-    /// Checks the sequence of a client's batch that has been verified. The batch must not come
-    /// before an earlier one that was verified with it; without this check, an unknown producer
-    /// could begin at any sequence.
+    /// Checks that a verified batch does not overtake one with a lower sequence that was verified
+    /// with it. Without this check, an unknown producer could begin at any sequence.
     pub fn check_sequence(
         &self,
         batch: &ProducerBatch,
@@ -116,19 +115,19 @@ impl Verifications {
         Ok(())
     }
 
-    /// Makes a producer's guards void, because a batch or marker of it has been appended. (If a
-    /// transaction is open now, it needs no guard.)
+    /// Invalidates a producer's guard after one of its batches or markers has been appended. (If
+    /// that opened a transaction, later batches need no guard.)
     pub fn end(&mut self, producer_id: i64) {
         self.entries.remove(&producer_id);
     }
 
-    /// Forgets verifications that began at least `expiration_ms` ago: nobody came back from them.
+    /// Removes abandoned verifications: those that began at least `expiration_ms` ago.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.entries
             .retain(|_, entry| now_ms.saturating_sub(entry.began_ms) < expiration_ms);
     }
 
-    /// Forgets all verifications: another broker may lead meanwhile, and write markers.
+    /// Removes all verifications, since another broker may become the leader and write markers.
     pub fn clear(&mut self) {
         self.entries.clear();
     }

@@ -1,10 +1,11 @@
-//! The aggregates of a group over a stretch of time, as merge keeps them.
+//! The aggregates of one group over a time range, as merge stores them.
 //!
-//! Merge may have millions of groups, and most of their values are small numbers. So it keeps the
-//! same short form as combine (see row.rs): functions of one argument share a [`Summary`]. What
-//! does not fit that, such as a text or a double, is in accumulators beside it.
+//! Merge may have millions of groups, and most of their values are small numbers. So it uses the
+//! same compact form as combine (see row.rs): functions with the same argument share a [`Summary`].
+//! Values that do not fit a summary, such as strings and doubles, go into fallback accumulators
+//! (`beside`).
 //!
-//! A group that is not in use takes even less memory, in the form that [`Aggregates::pack`] writes:
+//! An inactive group takes even less memory in the form that [`Aggregates::pack`] writes:
 //!
 //! ```text
 //! records unsigned | the summaries | the accumulators of functions that have their own
@@ -19,7 +20,7 @@ use super::row::{Place, RowLayout};
 use super::summary::Summary;
 use super::{Accumulator, encode_all};
 
-/// See the top of this file. The default has no values, whatever the job's functions are.
+/// The aggregate state of one group. The default is empty, and valid for any job's functions.
 #[derive(Debug, Clone, Default)]
 pub struct Aggregates {
     records: u64,
@@ -30,10 +31,10 @@ pub struct Aggregates {
 /// The accumulators that most jobs do not need.
 #[derive(Debug, Clone, Default)]
 struct Others {
-    /// Those of functions that no summary serves.
+    /// The accumulators of the functions that cannot use a summary.
     own: Vec<Accumulator>,
-    /// One for each function of the job, once something did not fit a summary. Those of functions
-    /// without a summary stay empty.
+    /// Fallback accumulators, one per function of the job, created once a value does not fit a
+    /// summary. The entries of functions without a summary stay empty.
     beside: Vec<Accumulator>,
 }
 
@@ -45,7 +46,7 @@ impl Aggregates {
         Ok(aggregates)
     }
 
-    /// Like [`Aggregates::decode`], in the memory of earlier aggregates.
+    /// Like [`Aggregates::decode`], but overwrites `self` to reuse its allocations.
     #[inline(always)]
     pub fn decode_from(&mut self, layout: &RowLayout, bytes: &[u8]) -> Result<(), CodecError> {
         let mut reader = Reader::new("accumulators", bytes);
@@ -77,7 +78,7 @@ impl Aggregates {
         Ok(())
     }
 
-    /// Reads a row again whose numbers do not fit summaries.
+    /// Decodes a row again, into the fallback accumulators, as its values do not fit summaries.
     #[cold]
     fn decode_beside(&mut self, layout: &RowLayout, bytes: &[u8]) -> Result<(), CodecError> {
         let mut reader = Reader::new("accumulators", bytes);
@@ -93,12 +94,12 @@ impl Aggregates {
         Ok(())
     }
 
-    /// Adds the values that others have counted.
+    /// Merges `other` into these aggregates.
     pub fn merge(&mut self, layout: &RowLayout, mut other: Aggregates) {
         self.merge_from(layout, &mut other);
     }
 
-    /// Like [`Aggregates::merge`]. Only the memory of `other` is of use afterwards.
+    /// Like [`Aggregates::merge`]. Afterwards, `other` is only good for reuse as a buffer.
     #[inline]
     pub fn merge_from(&mut self, layout: &RowLayout, other: &mut Aggregates) {
         self.merge_short(layout, other);
@@ -107,7 +108,7 @@ impl Aggregates {
         }
     }
 
-    /// Like [`Aggregates::merge`], for others that are still needed.
+    /// Like [`Aggregates::merge`], but leaves `other` unchanged.
     pub fn merge_copy(&mut self, layout: &RowLayout, other: &Aggregates) {
         self.merge_short(layout, other);
         if let Some(others) = &other.others {
@@ -128,7 +129,7 @@ impl Aggregates {
         }
     }
 
-    /// Adds a summary that does not fit the one that is there.
+    /// Adds a summary to the fallback accumulators, as it does not fit into `summaries[at]`.
     #[cold]
     fn merge_beside(&mut self, layout: &RowLayout, at: usize, summary: &Summary) {
         let mut beside = layout.empty_beside();
@@ -157,7 +158,7 @@ impl Aggregates {
         merge(&mut known.beside, others.beside);
     }
 
-    /// The accumulators of the functions that no summary serves.
+    /// The accumulators of the functions that cannot use a summary.
     #[inline]
     pub fn own(&self) -> &[Accumulator] {
         self.others.as_deref().map_or(&[], |others| &others.own)
@@ -175,15 +176,15 @@ impl Aggregates {
         self.others.get_or_insert_default()
     }
 
-    /// Makes one accumulator for each function of the job, in order, and passes them to `take`.
-    /// They are in `memory` meanwhile.
+    /// Calls `take` with one accumulator for each function of the job, in order. `memory` is the
+    /// buffer that holds them during the call.
     pub fn lend<R>(
         &mut self,
         layout: &RowLayout,
         memory: &mut Vec<Accumulator>,
         take: impl FnOnce(&[Accumulator]) -> R,
     ) -> R {
-        // Some are large, so they are moved there and back.
+        // Some accumulators are large, so move them into `memory` and back instead of cloning.
         let (mut own, beside) = match self.others.as_deref_mut() {
             Some(others) => (std::mem::take(&mut others.own), &others.beside[..]),
             None => (Vec::new(), &[][..]),
@@ -200,7 +201,7 @@ impl Aggregates {
         taken
     }
 
-    /// Writes what [`Aggregates::decode`] reads.
+    /// Encodes the aggregates as a row that [`Aggregates::decode`] reads.
     #[inline]
     pub fn encode(&self, layout: &RowLayout, out: &mut Vec<u8>) {
         let others = self.others.as_deref();
@@ -209,7 +210,7 @@ impl Aggregates {
         layout.encode(self.records, &self.summaries, own, beside, out);
     }
 
-    /// Writes the form that the top of this file describes.
+    /// Writes the packed form, which the module documentation describes.
     pub fn pack(&self, out: &mut Vec<u8>) {
         put_unsigned(out, self.records);
         self.summaries.iter().for_each(|summary| summary.pack(out));
@@ -222,7 +223,7 @@ impl Aggregates {
         encode_all(&others.beside, out);
     }
 
-    /// Packs the sum of these aggregates and of packed ones. `None` if that takes accumulators.
+    /// Packs the result of merging `self` with `packed`. `None` if that needs accumulators.
     #[inline(always)]
     pub fn pack_with(&self, packed: Option<Reader<'_>>, out: &mut Vec<u8>) -> Option<()> {
         if self.others.is_some() {
@@ -248,7 +249,7 @@ impl Aggregates {
         Ok(aggregates)
     }
 
-    /// Like [`Aggregates::unpack`], in the memory of earlier aggregates.
+    /// Like [`Aggregates::unpack`], but overwrites `self` to reuse its allocations.
     #[inline(always)]
     pub fn unpack_from(
         &mut self,
@@ -274,7 +275,7 @@ impl Aggregates {
         Ok(())
     }
 
-    /// Approximate number of bytes on the heap. Takes the same short time however much there is.
+    /// Approximate number of bytes on the heap, computed in constant time.
     #[inline]
     pub fn heap_bytes(&self) -> usize {
         let summaries = match self.summaries.spilled() {

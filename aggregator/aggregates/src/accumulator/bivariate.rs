@@ -1,6 +1,6 @@
 //! `corr(y, x)`, the covariances and the `regr_` functions, from exact sums. The result is the
 //! double nearest to the exact one, so it depends neither on the order of the records nor on how
-//! far the values lie from zero. A record counts if it has both numbers.
+//! far the values lie from zero. Records are skipped unless both `x` and `y` are numbers.
 //!
 //! Encoding: the count, unsigned; 1 if a value was NaN or infinite, else 0; then the exact sums of
 //! `x`, `y`, `x²`, `y²` and `(x + y)²`.
@@ -94,9 +94,9 @@ impl Bivariate {
         }
     }
 
-    /// `None` where SQL's definition divides by zero.
+    /// Computes the statistic. `None` where SQL's definition divides by zero.
     fn computed(&self) -> Option<f64> {
-        // In units of 1 / `one`, all sums are whole numbers.
+        // Scale all sums to integers, in units of 1 / `one`.
         let sums = self.sums.each_ref().map(ExactSum::to_big);
         let scale = sums.iter().map(|(_, scale)| *scale).max()?;
         let ten_to = |exponent: u32| BigInt::from(10u8).pow(exponent);
@@ -153,7 +153,7 @@ impl Bivariate {
     }
 }
 
-/// `None` unless the divisor is positive.
+/// `dividend / divisor` as the nearest double. `None` unless the divisor is positive.
 fn quotient(dividend: &BigInt, divisor: &BigInt) -> Option<f64> {
     let magnitude = || nearest_double(dividend.magnitude(), divisor.magnitude());
     (divisor.sign() == Sign::Plus).then(|| with_sign_of(dividend, magnitude()))

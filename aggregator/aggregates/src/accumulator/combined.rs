@@ -1,8 +1,8 @@
 //! `listagg`, `json_arrayagg`, `json_objectagg` and `array_agg(x)`: all values of a group,
 //! combined into one value.
 //!
-//! The values are kept in a [`List`], with its bounds and its encoding. If they do not all fit, the
-//! result is NULL: these calls name no limit, so a part would pass for all.
+//! The values are kept in a [`List`], with its limits and its encoding. If they do not all fit, the
+//! result is NULL: these calls have no limit argument, so a truncated result would look complete.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use super::{AggregateFunction, LIST_MAX, MultisetFunction, Position, Statistic};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Combination {
-    /// `listagg`. Each value is a text that begins with the separator, which has this length.
+    /// `listagg`. Each value is a string prefixed with the separator, of `separator_bytes` bytes.
     Text {
         separator_bytes: u16,
     },
@@ -24,9 +24,9 @@ pub enum Combination {
     JsonObject,
     /// `array_agg` without a limit.
     Array,
-    /// `corr` and the like, whose state is a [`super::Bivariate`].
+    /// `corr` and related statistics, whose state is a [`super::Bivariate`].
     Bivariate(Statistic),
-    /// The further functions whose state is a [`super::tally::Tally`].
+    /// A multiset function, whose state is a [`super::tally::Tally`].
     Multiset(MultisetFunction),
     /// `histogram_increase`, whose state is a [`super::counter::Counter`].
     HistogramIncrease,
@@ -94,7 +94,8 @@ impl Combined {
                 return Value::List(text.into());
             }
             Combination::JsonObject => {
-                // The values of a key are in the order of their records, and the last one counts.
+                // Duplicate keys are in record order, so the map keeps the value of the last
+                // record.
                 let members = entries.filter_map(|(key, value)| Some((key?.to_text(), value)));
                 write_object(BTreeMap::from_iter(members), &mut text);
             }

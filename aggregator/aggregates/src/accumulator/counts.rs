@@ -1,5 +1,5 @@
-//! A multiset of values in their canonical encoding. A short value lies in the hash table itself,
-//! so that counting it touches one cache line.
+//! A multiset of values in their canonical encoding. A short value is stored inline in the hash
+//! table, so that counting it touches one cache line.
 
 use std::hash::BuildHasher;
 
@@ -7,9 +7,9 @@ use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use streamgauge_common::value::Value;
 
-/// The last byte of a short key is the length of the value before it.
+/// The longest value that is stored inline in a key. The key's last byte holds its length.
 const SHORT_BYTES_MAX: usize = 15;
-/// The last byte of a key that has a start (8 bytes) and a length (4) in [`Counts::long`].
+/// As a key's last byte, marks a start (8 bytes) and a length (4 bytes) in [`Counts::long`].
 const LONG: u8 = u8::MAX;
 
 #[derive(Debug, Clone, Default)]
@@ -54,7 +54,7 @@ impl Counts {
         }
     }
 
-    /// Takes what [`Value::encode_short`] gives.
+    /// Counts a value in the form that [`Value::encode_short`] returns.
     #[inline]
     pub fn add_short(&mut self, (bytes, length): (u128, usize)) {
         self.count_short(bytes | (length as u128) << 120, 1);
@@ -84,9 +84,9 @@ impl Counts {
         entries.map(|entry| (entry.value(&self.long), entry.times))
     }
 
-    /// Like [`Counts::iter`], in the order of the bytes.
+    /// Like [`Counts::iter`], sorted by the encoded bytes.
     pub fn sorted(&self) -> impl Iterator<Item = (&[u8], u64)> {
-        // The first bytes, as a number, mostly decide.
+        // Compare the first 15 bytes as an integer, which decides most comparisons.
         let prefixed = self.table.iter().map(|entry| {
             let prefix = match entry.key {
                 [.., LONG] => entry.value(&self.long).first_chunk(),
@@ -103,10 +103,11 @@ impl Counts {
         entries.map(|(_, entry)| (entry.value(&self.long), entry.times))
     }
 
-    /// The capacity of `long` would depend on the order of a merge, and so differ in a replay.
+    /// Approximate heap size. It uses the length of `long`, because the capacity depends on the
+    /// merge order and could differ in a replay.
     #[inline]
     pub fn heap_bytes(&self) -> usize {
-        // A slot has an entry and a byte of control, and an eighth of the slots stays empty.
+        // A slot has an entry and a control byte, and an eighth of the slots stays empty.
         const ENTRY_BYTES: usize = (size_of::<Entry>() + 1) * 8 / 7 + 1;
         self.table.capacity() * ENTRY_BYTES + self.long.len().next_power_of_two()
     }
@@ -120,7 +121,7 @@ impl Counts {
         }
     }
 
-    /// Counts the value that was just appended at `start`. Its bytes stay only if it is new.
+    /// Counts the value just appended to `long` at `start`, and removes its bytes unless it is new.
     fn count_last(&mut self, start: usize, times: u64) {
         let value = &self.long[start..];
         let hash = self.hasher.hash_one(value);
@@ -159,7 +160,7 @@ impl Entry {
 #[inline]
 fn short_key(value: &[u8]) -> Option<u128> {
     let length = Some(value.len()).filter(|length| *length <= SHORT_BYTES_MAX)?;
-    // Two loads that overlap take less time than a copy of a varying length.
+    // Two overlapping loads are faster than a variable-length copy.
     let bytes = match value.first_chunk().zip(value.last_chunk()) {
         Some((first, last)) => {
             let [first, last] = [first, last].map(|it| u128::from(u64::from_le_bytes(*it)));

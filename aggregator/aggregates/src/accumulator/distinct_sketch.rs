@@ -1,10 +1,10 @@
-//! `approx_count_distinct(x)`: HyperLogLog, after a phase that is exact.
+//! `approx_count_distinct(x)`: an exact count for few values, then HyperLogLog.
 //!
-//! Up to [`HASHES_MAX`] different values, the sketch keeps their 64-bit hashes and counts exactly.
-//! Beyond, each hash only raises one of 4,096 registers, and the standard error is 1.6 % (1.04 /
-//! √4096). Either form follows from the set of values alone, so the result does not depend on the
-//! order in which values came or sketches were merged. (The estimators that Apache DataSketches
-//! uses while it collects do depend on it.)
+//! Up to [`HASHES_MAX`] distinct values, the sketch keeps their 64-bit hashes and counts exactly.
+//! Beyond that, each hash only raises one of 4,096 registers, and the standard error is 1.6 % (1.04
+//! / √4096). Both forms depend only on the set of values, so the result does not depend on the
+//! order in which values arrived or sketches were merged. (The estimators that Apache DataSketches
+//! uses while it collects do depend on that order.)
 //!
 //! The estimate is the one of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog
 //! sketches", 2017, algorithm 6: it needs no tables, and only operations that IEEE 754 defines to
@@ -21,11 +21,11 @@ use super::sorted::Multiset;
 
 const INDEX_BITS: u32 = 12;
 const REGISTERS: usize = 1 << INDEX_BITS;
-/// The highest value of a register: all bits after the index are zero.
+/// The highest value of a register, reached when all hash bits after the index are zero.
 const RANK_MAX: usize = (64 - INDEX_BITS + 1) as usize;
-/// So many hashes take as much memory as the registers.
+/// The limit for exact counting. This many hashes take as much memory as the registers.
 const HASHES_MAX: usize = REGISTERS / 8;
-/// A sketch keeps no larger buffer for encoding values. Most values need a fraction of it.
+/// A larger `scratch` buffer is freed after use. Most values need a fraction of this size.
 const SCRATCH_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Clone, Default)]
@@ -37,7 +37,7 @@ pub struct DistinctSketch {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum State {
-    /// Ascending.
+    /// The distinct hashes, in ascending order.
     Hashes(Vec<u64>),
     Registers(Box<[u8; REGISTERS]>),
 }
@@ -95,7 +95,7 @@ impl DistinctSketch {
         })
     }
 
-    /// Does not go by capacities, which a decoded sketch would not have.
+    /// Approximate heap size. It ignores capacities, which would differ in a decoded sketch.
     pub fn heap_bytes(&self) -> usize {
         let state_bytes = match &self.state {
             State::Hashes(hashes) => hashes.len().next_power_of_two() * size_of::<u64>(),
@@ -161,8 +161,8 @@ impl State {
     }
 }
 
-/// A sketch from which values can be removed. It keeps all hashes, of which the least in the range
-/// of a register gives that register's value.
+/// A sketch from which values can be removed. It keeps all hashes. The smallest hash that maps to a
+/// register determines that register's value.
 #[derive(Debug)]
 pub(super) struct SlidingSketch {
     hashes: Multiset<u64>,
@@ -229,7 +229,7 @@ fn hash(bytes: &[u8]) -> u64 {
     hash ^ (hash >> 33)
 }
 
-/// Takes the number of registers with each value.
+/// Estimates the distinct count, given the number of registers with each value.
 fn estimate(with_rank: &[u32; RANK_MAX + 1]) -> f64 {
     /// 1 / (2 ln 2)
     const ALPHA: f64 = 0.721_347_520_444_481_7;
@@ -242,7 +242,7 @@ fn estimate(with_rank: &[u32; RANK_MAX + 1]) -> f64 {
     ALPHA * count * count / sum
 }
 
-/// Corrects for registers that no value has reached.
+/// Ertl's correction term for the registers that are still zero.
 fn sigma(mut x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;
@@ -259,7 +259,7 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// Corrects for registers that can rise no further.
+/// Ertl's correction term for the registers that are saturated.
 fn tau(mut x: f64) -> f64 {
     if x == 0.0 || x == 1.0 {
         return 0.0;

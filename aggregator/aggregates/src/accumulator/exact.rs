@@ -1,12 +1,12 @@
-//! Sums that do not drift: an integer of any size times a power of ten.
+//! Sums without rounding errors: an integer of any size times a power of ten.
 //!
 //! Integers and decimals are added as they are written, and a double as its exact decimal expansion
 //! (every finite double has one). So the total depends neither on the order of the additions nor on
 //! how they were split up. The common case is one checked addition of 128-bit integers; past 128
 //! bits the mantissa becomes a big integer. Scales are bounded by [`SCALE_MAX`], and so is memory.
 //!
-//! A sum of doubles alone stays a binary fraction, so that an addition is a shift and needs no
-//! powers of five. The expansion is made when the sum is encoded, or meets a decimal.
+//! A sum of only doubles stays a binary fraction, so that an addition is a shift and needs no
+//! powers of five. It is expanded to decimal when it is encoded or added to a decimal.
 
 use num_bigint::{BigInt, BigUint, Sign};
 use streamgauge_common::codec::{CodecError, Reader, put_bytes, put_unsigned, put_wide};
@@ -15,7 +15,7 @@ use streamgauge_common::decimal::Decimal;
 /// The most digits after the decimal point: the smallest double has 1074, and its square 2148.
 pub const SCALE_MAX: u32 = 2200;
 
-/// `mantissa / 10^scale`.
+/// An exact sum, with the value `mantissa / 10^scale`.
 #[derive(Debug, Clone, Eq)]
 pub struct ExactSum {
     scale: u32,
@@ -27,7 +27,8 @@ enum Mantissa {
     Small(i128),
     /// Only for values that do not fit [`Mantissa::Small`], so that equal sums have equal bytes.
     Big(Box<BigInt>),
-    /// The mantissa is this times `5^scale`, so the sum is this over `2^scale`.
+    /// A binary fraction: the sum is this value over `2^scale`, and the mantissa is it times
+    /// `5^scale`.
     Binary(i128),
     BigBinary(Box<BigInt>),
 }
@@ -224,7 +225,7 @@ impl ExactSum {
         }
     }
 
-    /// The mantissa and the scale, if 128 bits hold the mantissa and it is no binary fraction.
+    /// The mantissa and the scale, if the mantissa fits in 128 bits and is not a binary fraction.
     pub fn to_small(&self) -> Option<(i128, u32)> {
         match self.mantissa {
             Mantissa::Small(mantissa) => Some((mantissa, self.scale)),
@@ -272,7 +273,7 @@ impl ExactSum {
         }
     }
 
-    /// `scale * 2 + (0 small | 1 big)`, then the mantissa.
+    /// Writes `scale * 2`, plus 1 if the mantissa is a big integer, then the mantissa.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match &self.mantissa {
             Mantissa::Small(mantissa) => {
@@ -358,8 +359,8 @@ fn power_of_five(exponent: u32) -> BigInt {
 
 /// The double nearest to the square root of `numerator / denominator`.
 pub(super) fn nearest_double_of_root(numerator: &BigUint, denominator: &BigUint) -> f64 {
-    // The root gets at least 128 bits. One more bit says whether there was a rest, so that the
-    // rounding to 53 bits sees on which side of a tie the exact root lies.
+    // Compute at least 128 bits of the root, plus a sticky bit that is set if it is inexact, so
+    // that rounding to 53 bits resolves near-ties correctly.
     let half_shift = 128 - (numerator.bits() as i64 - denominator.bits() as i64) / 2;
     let shift = 2 * half_shift.unsigned_abs();
     let (numerator, denominator) = if half_shift >= 0 {
@@ -385,8 +386,7 @@ pub(super) fn nearest_double(numerator: &BigUint, denominator: &BigUint) -> f64 
     if numerator.bits() == 0 {
         return 0.0;
     }
-    // A quotient of 64 or 65 bits is enough to round, together with whether the division left a
-    // rest.
+    // A quotient of 64 or 65 bits, and whether there is a remainder, is enough for rounding.
     let shift = 64 - (numerator.bits() as i64 - denominator.bits() as i64);
     let (numerator, denominator) = if shift >= 0 {
         (numerator << shift as u64, denominator.clone())

@@ -3,12 +3,12 @@
 //! came first. A double and a decimal of equal value are written differently; of these two the
 //! double always wins.
 //!
-//! If the call has a second argument that is not NULL, texts that spell times are ordered as those
-//! times, and keep their spelling. With [`IN_NUMBER_ORDER`], the same goes for texts that spell
-//! numbers. Calls of the legacy planner have no second argument.
+//! If the call has a second argument that is not NULL, strings that contain times are compared as
+//! times, and returned unchanged. With [`IN_NUMBER_ORDER`], the same applies to strings that
+//! contain numbers. Calls of the legacy planner have no second argument.
 //!
-//! Encoding: the [`TextOrder`] before a text that is not ordered by its bytes | the kept value (see
-//! kept.rs), if there is one.
+//! Encoding: the [`TextOrder`], only for a string that is not ordered by its bytes, then the kept
+//! value (see kept.rs), if there is one.
 
 use std::cmp::Ordering;
 
@@ -26,11 +26,12 @@ pub struct Maximum(Extreme);
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Extreme {
     value: Option<Value<'static>>,
-    /// `Bytes` unless `value` is a text.
+    /// How `value` is compared. Always `Bytes` unless it is a string.
     order: TextOrder,
 }
 
-/// The second argument of a call whose texts are not declared as STRING.
+/// As a second argument, makes numeric strings compare as numbers. It is passed when the input is
+/// not declared as STRING.
 pub const IN_NUMBER_ORDER: Value<'static> = Value::Int(2);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +45,7 @@ enum TextOrder {
 macro_rules! extreme {
     ($name:ident, $wins:path) => {
         impl $name {
-            /// Of a single value.
+            /// An accumulator that holds a single value.
             pub(super) fn of(value: Value<'static>) -> $name {
                 $name(Extreme {
                     value: Some(value),
@@ -125,8 +126,7 @@ impl Extreme {
             TextOrder::Bytes => value.total_cmp(current),
             TextOrder::Times => value.cmp_in_time_order(current),
             TextOrder::TimesAndNumbers => {
-                // A placeholder such as `n/a` is neither the least nor the greatest of some
-                // numbers.
+                // Among numbers, a placeholder such as `n/a` must win neither `min` nor `max`.
                 let loses = |it: &Value<'_>| wins.is_gt() && it.is_missing();
                 (loses(current).cmp(&loses(value))).then_with(|| value.cmp_in_number_order(current))
             }

@@ -12,9 +12,9 @@ pub const TOP_MAX: u32 = 1_000;
 /// The most values that `array_agg` collects.
 pub const LIST_MAX: u32 = 10_000;
 
-/// The longest JSON text of a list in a result. The list ends before the value that would exceed
-/// this. So 100 lists, the most that a result can have, stay below the 64 MiB of a frame between
-/// brokers. The partials of `array_agg` do too, although each value has its position there.
+/// The maximum JSON size of a list in a result. The list is truncated before the value that would
+/// exceed it. So 100 lists, the most that a result can have, fit in the 64 MiB of a frame between
+/// brokers. So do the partials of `array_agg`, which also store each value's position.
 pub const LIST_BYTES_MAX: usize = 256 * 1024;
 
 /// The function to compute over a group's values. `count(*)` is `Count` over an input that is never
@@ -117,7 +117,7 @@ impl AggregateFunction {
         ) || self.multiset().is_some_and(MultisetFunction::picks)
     }
 
-    /// True if the state can grow with every record, however small the records are.
+    /// True if the state can grow with the number of records, even if they are small.
     #[inline]
     pub fn grows(self) -> bool {
         use AggregateFunction::*;
@@ -148,7 +148,7 @@ impl AggregateFunction {
         }
     }
 
-    /// True if a reading counts until the next one, also in later windows.
+    /// True if a reading is carried forward until the next one, even into later windows.
     pub fn holds_readings(self) -> bool {
         matches!(
             self,
@@ -195,7 +195,8 @@ impl AggregateFunction {
         }
     }
 
-    /// How many values `approx_top_k` can tell apart for certain; `None` for other functions.
+    /// The number of distinct values that `approx_top_k` counts exactly; `None` for other
+    /// functions.
     #[inline]
     pub fn counters(self) -> Option<usize> {
         const COUNTERS_MIN: u32 = 256;
@@ -205,8 +206,8 @@ impl AggregateFunction {
         }
     }
 
-    /// Reads the number that an encoded accumulator begins with. Returns an error if it stands for
-    /// another function.
+    /// Reads the function code at the start of an encoded accumulator. Returns an error if it is
+    /// the code of another function.
     pub(super) fn read_code(self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
         match reader.byte()? {
             code if code == self.code() => Ok(()),
@@ -214,7 +215,7 @@ impl AggregateFunction {
         }
     }
 
-    /// The number that stands for the function in encoded accumulators. Numbers are never reused.
+    /// The code that identifies the function in encoded accumulators. Codes are never reused.
     pub fn code(self) -> u8 {
         match self {
             AggregateFunction::Count => 1,
@@ -257,7 +258,7 @@ impl AggregateFunction {
     }
 }
 
-/// A share of the values from 0 to 1, such as the 0.99 of a percentile. Exact to nine digits.
+/// A fraction from 0 to 1, such as the 0.99 of a percentile. Exact to nine digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Share {
     billionths: u32,
@@ -276,7 +277,7 @@ impl Share {
         (billionths <= Share::ONE).then_some(Share { billionths })
     }
 
-    /// This share of a count, rounded down and rounded up.
+    /// `count` times this fraction, rounded down and rounded up.
     #[inline]
     pub fn of(self, count: u64) -> (u64, u64) {
         let (product, one) = (
@@ -286,8 +287,8 @@ impl Share {
         ((product / one) as u64, product.div_ceil(one) as u64)
     }
 
-    /// The rank at this share among `count` ordered values, counted from 0: its whole part, and how
-    /// far it lies towards the next one.
+    /// The zero-based rank of this percentile among `count` sorted values, as its integer part and
+    /// its fractional part.
     #[inline]
     pub fn rank(self, count: u64) -> (u64, Decimal) {
         let one = u128::from(Share::ONE);

@@ -1,6 +1,6 @@
-//! Values that an accumulator keeps as they came. The canonical encoding of a value
+//! The encoding of values that an accumulator must return unchanged. The canonical encoding
 //! ([`Value::encode`]) is not enough for them: it turns a double into the decimal of equal value,
-//! which is written differently.
+//! which is formatted differently.
 
 use streamgauge_common::codec::{CodecError, Reader, put_written};
 use streamgauge_common::value::{Value, json_string_bytes};

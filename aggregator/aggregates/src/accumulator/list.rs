@@ -1,8 +1,8 @@
 //! `array_agg(x, limit)`, `min_by(x, y, limit)` and `max_by(x, y, limit)`: the first values of a
 //! group, at most `limit` of them and [`LIST_BYTES_MAX`] bytes of JSON.
 //!
-//! `array_agg` goes by [`Position`], and skips records where `x` is NULL. The other two go by `y`
-//! and then by position, and skip records where `y` is NULL.
+//! `array_agg` orders by [`Position`], and skips records where `x` is NULL. The other two order by
+//! `y` and then by position, and skip records where `y` is NULL.
 //!
 //! Encoding: 0, or 1 and the rank at which the list was cut; count, then each: rank, kept value
 //! (see kept.rs). A rank is the position, and after it `y` as a kept value if the function has one.
@@ -20,19 +20,20 @@ use super::{AggregateFunction, Position, kept};
 pub struct List {
     limit: u32,
     order: Option<Order>,
-    /// The pairs that a join makes with one record have the same position. So values of equal rank
-    /// are numbered as they come.
+    /// The values, keyed by rank and a tie-breaker in arrival order. Ranks can be equal because the
+    /// rows that a join produces from one record share a position.
     values: BTreeMap<(Rank, u32), Value<'static>>,
-    /// The first rank whose value did not fit. Nothing from there on is taken, not even a
-    /// shorter text: otherwise the list would depend on the order of arrival.
+    /// The first rank whose value did not fit. No value at or after it is accepted, not even a
+    /// shorter one, or the list would depend on the order of arrival.
     cut: Option<Rank>,
-    /// The memory of the values' texts and ranks.
+    /// The heap bytes of the values and their ranks.
     text_bytes: usize,
-    /// The length of the list as JSON. Texts in `y` count too, so that partials stay bounded.
+    /// The length of the list as JSON, plus that of the strings in `y`, so that partials stay
+    /// bounded.
     json_bytes: usize,
 }
 
-/// Says which `y` comes first.
+/// Whether the least or the greatest `y` comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Order {
     Least,
@@ -119,7 +120,7 @@ impl List {
         }
     }
 
-    /// Drops the last value, and takes none from its rank on any more.
+    /// Drops the last value, and sets `cut` so that values at or after its rank are rejected.
     fn cut_last(&mut self) {
         if let Some(((rank, _), value)) = self.values.pop_last() {
             self.text_bytes -= value.payload_bytes() + rank.heap_bytes();
@@ -136,7 +137,7 @@ impl List {
         self.cut.is_some() && self.values.len() < self.limit as usize
     }
 
-    /// Each `y` with its value. `None` if the list has been cut.
+    /// Iterates over each `y` and its value. `None` if the list has been truncated.
     pub fn complete(
         &self,
     ) -> Option<impl Iterator<Item = (Option<&Value<'static>>, &Value<'static>)>> {

@@ -1,8 +1,8 @@
-//! Aggregates as mergeable state: one variant and one file each.
+//! Mergeable aggregate state. Each kind of accumulator has its own variant and file.
 //!
 //! The result of an accumulator does not depend on how the records are ordered or split up. So
-//! combine can fold records close to where they are stored, and merge can add up the partial
-//! results. NULLs are skipped, as in SQL.
+//! combine can pre-aggregate records close to where they are stored, and merge can add up the
+//! partial results. NULLs are skipped, as in SQL.
 //!
 //! An encoded accumulator is the code of its function ([`AggregateFunction::code`]), followed by
 //! the bytes that its file describes. Parameters of the function are not repeated there.
@@ -58,7 +58,7 @@ use tally::Tally;
 
 /// The state of one aggregate of one group in one pane.
 ///
-/// The functions of everyday jobs are stored in place. All others are boxed, so that they do not
+/// The state of common functions is stored inline. All other state is boxed, so that it does not
 /// make every row larger.
 #[derive(Debug, Clone)]
 pub enum Accumulator {
@@ -119,7 +119,7 @@ impl Accumulator {
         }
     }
 
-    /// The number of values in an average.
+    /// The number of values in an `avg`. `None` for other functions.
     pub fn averaged(&self) -> Option<u64> {
         match self {
             Accumulator::Avg(average) => Some(average.count()),
@@ -146,10 +146,10 @@ impl Accumulator {
         }
     }
 
-    /// Adds one record's value. Functions that need numbers
-    /// ([`AggregateFunction::needs_numbers`]) take numbers and texts that spell one, and skip the
-    /// bad values that `from.bad_values` lets through. Functions to which order matters
-    /// ([`AggregateFunction::needs_position`]) take records by [`Accumulator::add_at`] only.
+    /// Adds one record's value. Numeric functions ([`AggregateFunction::needs_numbers`]) accept
+    /// numbers and numeric strings, and skip the bad values that `from.bad_values` lets through.
+    /// Order-dependent functions ([`AggregateFunction::needs_position`]) require
+    /// [`Accumulator::add_at`] instead.
     #[inline]
     pub fn add(&mut self, value: &Value<'_>) {
         match self {
@@ -173,8 +173,8 @@ impl Accumulator {
     }
 
     /// Adds one record's value with the record's position. `by` is the second argument of `min_by`
-    /// and `max_by`, the key of `json_objectagg`, the `x` of a [`Statistic`], and NULL for all
-    /// others; but see [`extreme`] and [`counter`].
+    /// and `max_by`, the key of `json_objectagg`, or the `x` of a [`Statistic`]. The modules
+    /// [`extreme`] and [`counter`] describe their own use of it. Otherwise it is NULL.
     pub fn add_at(&mut self, value: &Value<'_>, by: &Value<'_>, position: Position) {
         note_steps(1);
         match self {
@@ -189,8 +189,8 @@ impl Accumulator {
         }
     }
 
-    /// Adds the values that another accumulator of the same function has counted. If the functions
-    /// differ, it returns false and changes nothing.
+    /// Merges another accumulator into this one. If their functions differ, returns false and
+    /// changes nothing.
     #[must_use]
     pub fn merge(&mut self, other: Accumulator) -> bool {
         note_steps(1);
@@ -252,7 +252,7 @@ impl Accumulator {
         }
     }
 
-    /// Like [`Accumulator::result`], but a list is a value too.
+    /// Like [`Accumulator::result`], but returns a list as a `Value::List` instead of NULL.
     pub fn value(&self) -> Value<'_> {
         if !self.function().is_list() {
             return self.result();
@@ -265,14 +265,15 @@ impl Accumulator {
         }
     }
 
-    /// True if the result is NULL because the values exceed the bounds of a list or a counter.
+    /// True if the result is NULL because the values exceed the limits of a list or a counter.
     #[inline]
     pub fn has_overflowed(&self) -> bool {
         match self {
             Accumulator::Combined(combined) => combined.has_overflowed(),
             Accumulator::Counter(counter) => counter.has_overflowed(),
             Accumulator::Tally(tally) if tally.function() == AggregateFunction::Collect => {
-                // No escape is longer than six times its character.
+                // Skip computing the result of a small tally: JSON escapes grow text at most
+                // sixfold.
                 tally.heap_bytes() > LIST_BYTES_MAX / 8 && tally.result().is_null()
             }
             Accumulator::Tally(tally) => {
@@ -297,13 +298,13 @@ impl Accumulator {
         }
     }
 
-    /// True for a list with a limit that has left out values.
+    /// True for a list with a limit that has dropped values.
     #[inline]
     pub fn is_cut_list(&self) -> bool {
         matches!(self, Accumulator::List(list) if list.complete().is_none())
     }
 
-    /// True for an array that [`LIST_BYTES_MAX`] has made shorter than its declared limit.
+    /// True for an array that [`LIST_BYTES_MAX`] truncated below its declared limit.
     #[inline]
     pub fn is_truncated(&self) -> bool {
         match self {
@@ -313,19 +314,19 @@ impl Accumulator {
         }
     }
 
-    /// True for a counter that has doubtful resets, as if its group had several.
+    /// True for a counter with suspicious resets, which suggest a mix of several series.
     #[inline]
     pub fn mixes_series(&self) -> bool {
         matches!(self, Accumulator::Counter(counter) if counter.mixes_series())
     }
 
-    /// True for a counter that leaves out the first reading of a series that has just appeared.
+    /// True for a counter whose result omits the first reading of a new series.
     #[inline]
     pub fn misses_first_reading(&self) -> bool {
         matches!(self, Accumulator::Counter(counter) if counter.misses_first_reading())
     }
 
-    /// Approximate number of bytes on the heap. Takes the same short time however much there is.
+    /// Approximate number of bytes on the heap, computed in constant time.
     pub fn heap_bytes(&self) -> usize {
         match self {
             Accumulator::Count(_) => 0,
@@ -365,7 +366,7 @@ impl Accumulator {
         }
     }
 
-    /// Reads an accumulator of `function`. Returns an error if it belongs to another one.
+    /// Decodes an accumulator of `function`. Returns an error if it belongs to another function.
     pub fn decode(
         function: AggregateFunction,
         reader: &mut Reader<'_>,
@@ -455,7 +456,7 @@ pub fn decode_all(
 }
 
 thread_local! {
-    /// For the tests of complexity: the values that were added, merged, compared or read.
+    /// For complexity tests: the number of values that were added, merged, compared or read.
     pub static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 

@@ -1,6 +1,7 @@
-//! Further aggregates that are computed from the counted values of a [`Tally`](super::tally).
+//! Discrete percentiles, `mode`, bitwise aggregates and sorted lists, which are computed from the
+//! value counts of a [`Tally`](super::tally).
 //!
-//! The values of a sorted list are bytes, so that their keys are counted with them:
+//! A sorted list encodes each element together with its sort keys as one bytes value:
 //!
 //! ```text
 //! the element, as a typed value | for each key: flags u8, the key as a value
@@ -14,22 +15,22 @@ use super::AggregateFunction;
 use super::combined::Combination;
 use super::function::{LIST_BYTES_MAX, Share};
 
-/// The flags of a key.
+/// The flags of a sort key.
 pub const DESCENDING: u8 = 1;
 pub const NULLS_FIRST: u8 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MultisetFunction {
-    /// The first value with at least this share of all values up to it.
+    /// The smallest value whose cumulative fraction of all values is at least this share.
     PercentileDisc(Share),
-    /// The first value with more than this share of all values up to it.
+    /// The smallest value whose cumulative fraction of all values exceeds this share.
     PercentileUpper(Share),
-    /// The most frequent value; of several, the smallest.
+    /// The most frequent value. The smallest one wins a tie.
     Mode,
     BitAnd,
     BitOr,
     BitXor,
-    /// A sorted `listagg`. Each element begins with the separator, which has this length.
+    /// A sorted `listagg`. Each element is prefixed with the separator, of `separator_bytes` bytes.
     Text {
         separator_bytes: u16,
         is_distinct: bool,
@@ -59,8 +60,8 @@ impl MultisetFunction {
         matches!(self, Self::Text { .. } | Self::Array { .. })
     }
 
-    /// The least that a value adds to the length of a sorted list: so many `times`, or with
-    /// DISTINCT as often as it is `new`.
+    /// A lower bound on the bytes that `times` copies of a value add to a sorted list. With
+    /// DISTINCT, it counts `new` copies instead: 1 for a new value, else 0.
     pub(super) fn listed_bytes(self, value: &Value<'_>, times: u64, new: u64) -> u64 {
         let counted = (value.reborrow(), times);
         let bytes = Entry::read(&counted).map_or(0, |it| it.element.payload_bytes() as u64);
@@ -119,7 +120,7 @@ impl MultisetFunction {
     }
 }
 
-/// The value at a rank, from 0. Texts that all spell numbers are ordered as those.
+/// The value at a zero-based rank. Strings are ordered as numbers if all values are numeric.
 fn nth(mut values: Vec<Counted<'_>>, rank: u64) -> Option<Value<'static>> {
     if values.iter().all(|it| it.0.to_number().is_some()) {
         for (value, _) in &mut values {
@@ -138,7 +139,7 @@ fn nth(mut values: Vec<Counted<'_>>, rank: u64) -> Option<Value<'static>> {
 /// An element of a sorted list.
 struct Entry<'v> {
     element: Value<'v>,
-    /// Each with its flags.
+    /// The sort keys, each with its flags.
     keys: Vec<(u8, Value<'v>)>,
     times: u64,
 }
@@ -162,7 +163,7 @@ impl<'v> Entry<'v> {
         })
     }
 
-    /// Elements with equal keys are in their own order.
+    /// Compares by the sort keys, and then by the elements themselves.
     fn compare(&self, other: &Entry<'_>) -> Ordering {
         let mut orders = self
             .keys
@@ -181,7 +182,7 @@ impl<'v> Entry<'v> {
     }
 }
 
-/// Writes the elements in order. `None` if they take more than [`LIST_BYTES_MAX`].
+/// Sorts the elements and writes them to a string. `None` if it reaches [`LIST_BYTES_MAX`].
 fn written(
     values: &[Counted<'_>],
     is_distinct: bool,
@@ -195,7 +196,7 @@ fn written(
     let mut text = String::new();
     for entry in entries {
         let times = if is_distinct { 1 } else { entry.times };
-        // More would be too many, unless the element is empty.
+        // Cap the repetitions: more would exceed the limit anyway, unless the element is empty.
         for _ in 0..times.min(LIST_BYTES_MAX as u64 + 1) {
             write(&entry.element, &mut text);
             if text.len() >= LIST_BYTES_MAX {

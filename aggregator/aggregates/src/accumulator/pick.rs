@@ -1,8 +1,8 @@
 //! `first_value(x)`, `last_value(x)`, `min_by(x, y)` and `max_by(x, y)`: the value of one record.
 //!
-//! The first and the last record are told by [`Position`]. `min_by` and `max_by` take `x` of the
-//! record with the least or greatest `y`; if several have it, the first of them counts. The former
-//! two skip records where `x` is NULL; the latter two those where `y` is NULL.
+//! [`Position`] determines the first and the last record. `min_by` and `max_by` return `x` of the
+//! record with the least or greatest `y`, and the first record wins a tie. `first_value` and
+//! `last_value` skip records where `x` is NULL; `min_by` and `max_by` those where `y` is NULL.
 //!
 //! Encoding: 0 no record yet | 1, the position, `y` and `x` as kept values (see kept.rs).
 
@@ -22,7 +22,7 @@ pub struct Pick {
 #[derive(Debug, Clone)]
 struct Candidate {
     position: Position,
-    /// `y`; NULL for the functions that have none.
+    /// The argument `y`; NULL for `first_value` and `last_value`.
     by: Value<'static>,
     value: Value<'static>,
 }

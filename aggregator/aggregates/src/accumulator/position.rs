@@ -2,8 +2,8 @@
 
 use streamgauge_common::codec::{CodecError, Reader, put_signed};
 
-/// Where a record stands among all records of a job: by event time, then by source partition, then
-/// by offset. No two records have the same position, and it does not depend on when they arrive.
+/// A record's sort key among all records of a job: event time, then source partition, then offset.
+/// No two records have the same position, and it does not depend on when they arrive.
 ///
 /// Encoding: the fields in order, all signed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,20 +1,20 @@
-//! The data that relates a counter's reading to those of other senders and other series.
+//! The replica and the series family that a counter's reading belongs to.
 //!
 //! ```text
 //! nothing if both are 0, or 255 | replica u32 LE | family u32 LE
 //! ```
 //!
-//! It precedes an encoded value or the kind of a point, which never begin with 255. The state of
-//! calls from before metadata.version 33 has none.
+//! This encoding precedes an encoded value or the kind of a point, which never begin with 255. It
+//! is absent from the state of calls from before metadata.version 33.
 
 use streamgauge_common::codec::{CodecError, Reader};
 
 const TAG: u8 = u8::MAX;
 
-/// Two hashes. Each is 0 unless the call declares it.
+/// Hashes of a reading's replica and series family. Each is 0 unless the call declares it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Provenance {
-    /// Tells apart the senders that report the same series.
+    /// Distinguishes the senders that report the same series.
     pub replica: u32,
     /// Equal for the series that differ only in their `sparse_labels`.
     pub family: u32,
@@ -38,7 +38,7 @@ impl Provenance {
         Ok(provenance)
     }
 
-    /// The provenance at the beginning of the bytes, and the rest.
+    /// Decodes the provenance at the start of `bytes`, and returns it with the remaining bytes.
     #[inline]
     pub fn split(bytes: &[u8]) -> (Provenance, &[u8]) {
         let Some((&[TAG, a, b, c, d, e, f, g, h], rest)) = bytes.split_first_chunk::<9>() else {

@@ -1,7 +1,8 @@
-//! Aggregates that can take values back, for rows that are revised and for frames that slide.
+//! Aggregates that support retractions, for revised rows and sliding frames.
 //!
-//! Counts and sums subtract, which is exact. All other functions keep a count for each value.
-//! `min`, `max` and `count(DISTINCT)` read their result off those; the rest compute it again.
+//! Counts and sums subtract a retracted value, which is exact. All other functions keep a count for
+//! each value. `min`, `max` and `count(DISTINCT)` read their result directly from those counts; the
+//! rest recompute it.
 //!
 //! ```text
 //! count signed | sum | values: count, each: value | second value | position | count unsigned
@@ -18,12 +19,12 @@ use super::count::Count;
 use super::sum::Sum;
 use super::{Accumulator, AggregateFunction, Position};
 
-/// The memory of a counted value in its tree, beside its texts.
+/// The memory of one entry of `Retractable::values`, excluding its strings.
 const VALUE_BYTES: usize = 2 * size_of::<(Counted, u64)>();
 
 #[derive(Debug, Clone, Default)]
 pub struct Retractable {
-    /// Of the values that are not in `values`.
+    /// For `count`, `sum` and `avg`: the number of values, excluding those kept in `values`.
     count: i64,
     sum: Sum,
     values: BTreeMap<Counted, u64>,
@@ -54,7 +55,7 @@ fn sortable(function: AggregateFunction, of: Operands<'_>) -> Option<Value<'stat
 }
 
 impl Retractable {
-    /// True if the result takes no pass over the values.
+    /// True if the function's result is available without iterating over all values.
     pub fn is_quick(function: AggregateFunction) -> bool {
         use AggregateFunction::{Avg, Count, CountDistinct, Max, Min, Sum};
         matches!(function, Count | Sum | Avg | Min | Max | CountDistinct)
@@ -85,7 +86,7 @@ impl Retractable {
                 self.count += step;
                 return;
             }
-            // NaN and the infinities cannot be subtracted, so they are counted.
+            // NaN and the infinities cannot be subtracted, so they go into `values` below.
             if let Value::Double(double) = number
                 && double.is_finite()
             {
@@ -96,7 +97,7 @@ impl Retractable {
         }
         let own = || of.value.clone().into_owned();
         let (value, by) = match function {
-            // A text that is sorted as a time or a number has its spelling as the second value.
+            // For a string that sorts as a time or a number, keep the original text in `by`.
             Min | Max if !of.by.is_null() => match sortable(function, of) {
                 Some(time) => (time, own()),
                 None => (own(), Value::Null),
@@ -128,7 +129,7 @@ impl Retractable {
         self.values.insert(counted, count);
     }
 
-    /// An accumulator with the same result.
+    /// Builds an accumulator that has the same result as this state.
     pub fn accumulator(&self, function: AggregateFunction) -> Accumulator {
         use AggregateFunction as Function;
         let count = self.count.max(0).unsigned_abs();
@@ -155,7 +156,7 @@ impl Retractable {
         match function {
             Function::Min => self.values.keys().take(1).for_each(add),
             Function::Max => self.values.keys().rev().take(1).for_each(add),
-            // These are NaN and the infinities, of which one has the effect of many.
+            // `values` has only NaN and the infinities here, so adding each once is enough.
             Function::Sum | Function::Avg => self.values.keys().for_each(add),
             _ => {
                 for (counted, count) in &self.values {
@@ -166,10 +167,10 @@ impl Retractable {
         accumulator
     }
 
-    /// Approximate memory, with the value itself.
+    /// Approximate memory in bytes, including the struct itself.
     #[inline]
     pub fn bytes(&self) -> usize {
-        // A tree allocates room for eleven values at once.
+        // Even the first B-tree node has room for eleven values.
         let first_node = if self.values.is_empty() {
             0
         } else {

@@ -1,8 +1,8 @@
-//! The aggregates of a row to which combine adds records, in as little memory as most rows need.
+//! The compact aggregate state of a row to which combine adds records.
 //!
-//! Functions of the same argument share a [`Summary`]. A value that does not fit it (a text, a
-//! double, a very large number) goes to accumulators beside the summary. Both are merged when the
-//! row leaves, so it leaves as if it had had accumulators from the start.
+//! Functions with the same argument share a [`Summary`]. A value that does not fit it (a string, a
+//! double, a very large number) goes to fallback accumulators (`beside`). Both are merged when the
+//! row is emitted, with the same result as if it had used accumulators from the start.
 
 use streamgauge_common::value::Value;
 
@@ -13,15 +13,15 @@ use crate::accumulator::count::Count;
 /// Where a row keeps the state of an aggregate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// The number of records in the row, for `count(*)`.
+    /// In the row's record count, for `count(*)`.
     Records,
-    /// In this summary. Functions of the same argument share one.
+    /// In the summary with this index. Functions with the same argument share one.
     Summary(usize),
     /// In an accumulator of its own.
     Accumulator,
 }
 
-/// The places of a job's aggregates.
+/// Where a row stores the state of each of a job's aggregates.
 #[derive(Debug, Clone)]
 pub struct RowLayout {
     places: Vec<(AggregateFunction, Place)>,
@@ -49,12 +49,12 @@ impl RowLayout {
         }
     }
 
-    /// The functions, each with the place of its state.
+    /// The functions, each with the location of its state.
     pub fn places(&self) -> &[(AggregateFunction, Place)] {
         &self.places
     }
 
-    /// True if the state of a row can grow with every record, however small.
+    /// True if a row's state can grow with the number of records, even if they are small.
     #[inline]
     pub fn grows(&self) -> bool {
         self.own
@@ -62,8 +62,8 @@ impl RowLayout {
             .any(|function| function.grows() || function.is_counter())
     }
 
-    /// Accumulators to take what does not fit the summaries: one for each function. Those of
-    /// functions without a summary stay empty, and take no memory on the heap.
+    /// Creates the fallback accumulators for values that do not fit the summaries, one per
+    /// function. Functions without a summary get a placeholder that stays empty and uses no heap.
     pub fn empty_beside(&self) -> Vec<Accumulator> {
         let new = self.places.iter().map(|(function, place)| match place {
             Place::Summary(_) => Accumulator::new(*function),
@@ -72,7 +72,7 @@ impl RowLayout {
         new.collect()
     }
 
-    /// Encodes what [`RowLayout::accumulators`] would make.
+    /// Encodes the accumulators that [`RowLayout::accumulators`] would produce.
     pub fn encode(
         &self,
         records: u64,
@@ -106,8 +106,8 @@ impl RowLayout {
         }
     }
 
-    /// Turns the state of a row into one accumulator for each function. `own` gives the row's own
-    /// accumulators in order, and `beside` those that [`RowLayout::empty_beside`] has made.
+    /// Turns the state of a row into one accumulator for each function. `own` yields the row's own
+    /// accumulators in order, and `beside` its fallback ones from [`RowLayout::empty_beside`].
     pub fn accumulators(
         &self,
         records: u64,
@@ -123,7 +123,7 @@ impl RowLayout {
             Place::Accumulator => own.next().unwrap_or_else(|| Accumulator::new(*function)),
         }));
         for (accumulator, beside) in into.iter_mut().zip(beside) {
-            // Those beside aggregates without a summary are empty, and may be of another function.
+            // This fails harmlessly for the empty placeholders of functions without a summary.
             _ = accumulator.merge(beside);
         }
     }
@@ -135,14 +135,14 @@ pub struct RowState<'r> {
     pub layout: &'r RowLayout,
     pub summaries: &'r mut [Summary],
     pub own: &'r mut [Accumulator],
-    /// An accumulator for each aggregate, once some value did not fit a summary.
+    /// A fallback accumulator for each aggregate, created once a value does not fit a summary.
     pub beside: &'r mut Option<Box<[Accumulator]>>,
-    /// Heap memory that was added to `beside`.
+    /// The heap bytes added to `beside`.
     pub beside_bytes: &'r mut usize,
 }
 
 impl RowState<'_> {
-    /// Adds a record's value of the argument that this summary stands for.
+    /// Adds a record's value to a summary, or to the fallback accumulators if it does not fit.
     #[inline]
     pub fn summarise(&mut self, summary: usize, value: &Value<'_>) {
         self.summarise_by(summary, value, &Value::Null);
@@ -156,8 +156,8 @@ impl RowState<'_> {
         }
     }
 
-    /// Adds a record's values to the aggregates that have accumulators of their own. `arguments`
-    /// gives for each its value and its second value.
+    /// Adds a record to the aggregates that have accumulators of their own. `arguments` yields the
+    /// first and the second argument of each.
     #[inline]
     pub fn add_to_own<'v>(
         &mut self,

@@ -15,22 +15,22 @@ pub struct Multiset<K> {
     total: u64,
 }
 
-/// A value in the order of [`Value::total_cmp`].
+/// A value that is ordered by [`Value::total_cmp`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sorted(pub Value<'static>);
 
-/// A value in the order of [`Value::cmp_in_time_order`].
+/// A value that is ordered by [`Value::cmp_in_time_order`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct InTimeOrder(pub Value<'static>);
 
-/// Keys in two halves, of which the lower one ends at a rank.
+/// A multiset split at a rank: `lower` has the keys up to that rank, and `upper` the rest.
 #[derive(Debug)]
 pub struct Split<K> {
     lower: Multiset<K>,
     upper: Multiset<K>,
 }
 
-/// A sum that keeps each kind of number apart. A single [`Sum`] would stay a double, or keep its
+/// A sum with a subtotal for each kind of number. A single [`Sum`] would stay a double, or keep its
 /// scale, after the number that caused this has been subtracted.
 #[derive(Debug, Default)]
 pub(super) struct Subtotals(BTreeMap<Kind, (u64, Sum)>);
@@ -52,14 +52,14 @@ impl<K> Default for Multiset<K> {
 }
 
 impl<K: Ord> Multiset<K> {
-    /// Returns the count that the key had before.
+    /// Adds `times` copies of a key, and returns its previous count.
     pub fn add(&mut self, key: K, times: u64) -> u64 {
         self.total = self.total.saturating_add(times);
         let count = self.counts.entry(key).or_default();
         std::mem::replace(count, count.saturating_add(times))
     }
 
-    /// Returns the count that the key had before.
+    /// Removes up to `times` copies of a key, and returns its previous count.
     pub fn remove(&mut self, key: &K, times: u64) -> u64 {
         let Some(count) = self.counts.get_mut(key) else {
             return 0;
@@ -72,7 +72,7 @@ impl<K: Ord> Multiset<K> {
         before
     }
 
-    /// Returns the count that the key had before.
+    /// Adds or removes `times` copies of a key, and returns its previous count.
     pub fn change(&mut self, key: K, times: u64, is_removal: bool) -> u64 {
         match is_removal {
             true => self.remove(&key, times),
@@ -108,7 +108,8 @@ impl<K> Default for Split<K> {
 }
 
 impl<K: Ord + Clone> Split<K> {
-    /// `rank` gives the rank, from 0, for a number of keys.
+    /// Adds or removes a key, and rebalances. `rank` maps the key count to the zero-based split
+    /// rank.
     pub fn change(&mut self, key: K, times: u64, is_removal: bool, rank: impl Fn(u64) -> u64) {
         match self.lower.last().is_some_and(|last| key <= *last) {
             true => self.lower.change(key, times, is_removal),
@@ -135,7 +136,7 @@ impl<K: Ord + Clone> Split<K> {
         self.lower.total.saturating_add(self.upper.total)
     }
 
-    /// The key at the rank, and the next one.
+    /// The last key of the lower part, which is at the split rank, and the first key of the upper.
     pub fn around(&self) -> (Option<&K>, Option<&K>) {
         (self.lower.last(), self.upper.first())
     }
@@ -168,7 +169,7 @@ impl PartialOrd for Sorted {
 }
 
 impl Subtotals {
-    /// Values other than numbers are ignored.
+    /// Adds or removes a number. Other values are ignored.
     pub fn change(&mut self, number: &Value<'_>, is_removal: bool) {
         let (kind, negated) = match (number, number.as_decimal()) {
             (_, Some(exact)) => {

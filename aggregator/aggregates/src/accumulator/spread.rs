@@ -45,7 +45,7 @@ impl Spread {
         self.function
     }
 
-    /// Adds a number; any other value is left out.
+    /// Adds a number or a numeric string. Other values are ignored.
     pub fn add(&mut self, value: &Value<'_>) {
         let exact = match value {
             Value::Double(value) => {
@@ -110,7 +110,7 @@ impl Spread {
         } else {
             Decimal::quotient(&dividend, scale, &divisor, 0)
         };
-        // Only a result of more than 38 digits before the point is no decimal.
+        // Fall back to a double only if the result has more than 38 digits before the point.
         decimal.map_or_else(as_double, |decimal| {
             Value::from_decimal(decimal.normalized())
         })

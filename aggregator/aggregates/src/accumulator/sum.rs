@@ -24,7 +24,7 @@ pub struct Sum {
 }
 
 impl Sum {
-    /// The sum of at least one value.
+    /// A non-empty sum with the given total.
     pub fn of(total: Decimal) -> Sum {
         Sum {
             total: total.into(),
@@ -32,8 +32,7 @@ impl Sum {
         }
     }
 
-    /// The sum as `mantissa / 10^scale`. `None` if it is larger than 128 bits, or there was no
-    /// value or a double.
+    /// The sum's mantissa and scale. `None` if it exceeds 128 bits, is empty, or includes a double.
     pub fn exact(&self) -> Option<(i128, u32)> {
         self.total.to_small().filter(|_| self.flags == SEEN)
     }
@@ -42,7 +41,7 @@ impl Sum {
         self.flags == 0
     }
 
-    /// Adds a number, or a text that spells one. Returns false, and adds nothing, for other values.
+    /// Adds a number or a numeric string. Returns false, and adds nothing, for other values.
     #[inline]
     pub fn add(&mut self, value: &Value<'_>) -> bool {
         match value {
@@ -142,7 +141,7 @@ impl Sum {
         self.total.encode(out);
     }
 
-    /// Encodes [`Sum::of`] `mantissa / 10^scale` without making it.
+    /// Writes the encoding of [`Sum::of`] `mantissa / 10^scale` without constructing the sum.
     #[inline]
     pub(super) fn encode_small(mantissa: i64, scale: u32, out: &mut Vec<u8>) {
         out.push(SEEN);
@@ -150,7 +149,8 @@ impl Sum {
         put_signed(out, mantissa);
     }
 
-    /// Reads what [`Sum::encode_small`] wrote. Reads nothing of any other sum.
+    /// Reads what [`Sum::encode_small`] wrote. For any other sum, returns `None` and consumes
+    /// nothing.
     #[inline(always)]
     pub(super) fn decode_small(reader: &mut Reader<'_>) -> Option<(i64, u32)> {
         let mut rest = reader.clone();

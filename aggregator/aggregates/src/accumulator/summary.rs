@@ -1,9 +1,9 @@
-//! Sum, minimum, maximum and count of one argument in 32 bytes, for all functions that need no
-//! more.
+//! The sum, minimum, maximum and count of one argument in 32 bytes, shared by the functions that
+//! need only these.
 //!
-//! Accumulators hold numbers of any size and are three times as large, each. Most rows never need
-//! that. So combine and merge keep a summary for each argument. It becomes accumulators when a row
-//! leaves combine, and when merge makes a result ([`Summary::accumulator`]).
+//! Each accumulator holds numbers of any size and is three times as large, which most rows never
+//! need. So combine and merge keep a summary for each argument. It is converted to accumulators
+//! when combine emits a row, and when merge computes a result ([`Summary::accumulator`]).
 
 use std::cmp::Ordering;
 
@@ -17,7 +17,7 @@ use super::extreme::{Maximum, Minimum};
 use super::sum::Sum;
 use super::{Accumulator, AggregateFunction};
 
-/// All numbers are at the same scale, which is the greatest one that was added: `n / 10^scale`.
+/// The sum, minimum and maximum are stored as `n / 10^scale`, at the greatest scale added so far.
 #[derive(Debug, Clone, Copy)]
 pub struct Summary {
     sum: i64,
@@ -48,14 +48,14 @@ impl Summary {
         }
     }
 
-    /// True if a summary can stand for the function.
+    /// True if the function can be computed from a summary.
     pub fn serves(function: AggregateFunction) -> bool {
         use AggregateFunction::*;
         matches!(function, Count | Sum | Min | Max | Avg)
     }
 
-    /// Adds one record's value. Returns false, and adds nothing, if it is no exact number or does
-    /// not fit: accumulators must then take it.
+    /// Adds one record's value. Returns false, and adds nothing, if it is not an exact number or
+    /// does not fit. The caller must then add it to accumulators.
     #[inline]
     #[must_use]
     pub fn add(&mut self, value: &Value<'_>) -> bool {
@@ -75,7 +75,7 @@ impl Summary {
     #[inline]
     #[must_use]
     pub fn add_number(&mut self, number: i64, scale: u32) -> bool {
-        // Scales often vary a little, and a branch on that would be guessed wrong.
+        // Rescale by table lookup: scales often vary a little, so a branch would be mispredicted.
         const FACTORS: &[i64] = &[1, 10, 100, 1_000, 10_000];
         let number = match FACTORS.get(self.scale.wrapping_sub(scale) as usize) {
             Some(factor) => number.checked_mul(*factor),
@@ -96,8 +96,8 @@ impl Summary {
         true
     }
 
-    /// Brings the number and the summary to the greater of their scales. `None`, and no change, if
-    /// one of them does not fit then.
+    /// Rescales the number and the summary to the greater of their scales, and returns the number.
+    /// `None`, with the summary unchanged, if either would overflow.
     fn at_common_scale(&mut self, number: i64, scale: u32) -> Option<i64> {
         let factor = 10i64.checked_pow(scale.abs_diff(self.scale))?;
         if scale < self.scale {
@@ -110,9 +110,9 @@ impl Summary {
         Some(number)
     }
 
-    /// Reads the encoded accumulator of a function. If the summary stands for several functions,
-    /// read their accumulators one after the other, all of the same values. Returns false if one of
-    /// them does not fit; the summary is useless then.
+    /// Decodes a function's accumulator into the summary. If several functions share the summary,
+    /// call this for each, with accumulators of the same values. Returns false if the accumulator
+    /// does not fit, which leaves the summary invalid.
     #[inline(always)]
     pub fn read(
         &mut self,
@@ -168,7 +168,7 @@ impl Summary {
         Ok(included.is_some())
     }
 
-    /// Takes over what a function knows of the values. `None` if it does not fit.
+    /// Stores one function's count and its sum, minimum or maximum. `None` if they do not fit.
     #[inline]
     fn include(
         &mut self,
@@ -180,7 +180,7 @@ impl Summary {
             return Some(());
         }
         if self.count == 0 {
-            // What no function needs stays 0, which fits any scale.
+            // Start at 0, so that a field that no function sets cannot overflow on rescaling.
             (self.minimum, self.maximum) = (0, 0);
         }
         self.count = self.count.max(u32::try_from(count).ok()?);
@@ -278,7 +278,7 @@ impl Summary {
         })
     }
 
-    /// Encodes [`Summary::accumulator`], mostly without making it.
+    /// Writes the encoding of [`Summary::accumulator`]. `sum` and `avg` avoid constructing it.
     #[inline]
     pub fn encode(&self, function: AggregateFunction, out: &mut Vec<u8>) {
         let is_mean = matches!(function, AggregateFunction::Avg);
@@ -298,7 +298,7 @@ impl Summary {
             return Accumulator::new(function);
         }
         let number = |mantissa: i64| {
-            // The scale is that of a decimal, so this cannot fail.
+            // The scale came from a valid decimal, so this cannot fail.
             Decimal::new(mantissa.into(), self.scale).unwrap_or(Decimal::ZERO)
         };
         let value = |mantissa| Value::from_decimal(number(mantissa).normalized());

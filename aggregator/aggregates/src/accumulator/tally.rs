@@ -1,5 +1,4 @@
-//! The distinct values of a group, each with the number of times it came. Several functions are
-//! answered from this:
+//! The distinct values of a group, each with its count. Several functions are computed from them:
 //!
 //! - `count(DISTINCT x)`, `sum(DISTINCT x)` and `avg(DISTINCT x)`.
 //! - `percentile(x, p)` interpolates between the two values next to the rank `p * (n - 1)`, like
@@ -15,10 +14,9 @@
 //!   count of a rare one is taken off all counts, and values without a count left are dropped
 //!   (Misra and Gries). What is frequent stays.
 //!
-//! Values are kept in their canonical encoding, so `1` and `1.0` are one value. A whole number
-//! takes about 40 bytes, and no value has an allocation of its own.
-//! Encoding: count of the values, then for each, in the order of the bytes: value bytes, times
-//! unsigned.
+//! Values are kept in their canonical encoding, so `1` and `1.0` are one value. An integer takes
+//! about 40 bytes, and no value has an allocation of its own. Encoding: the number of values, then
+//! for each, sorted by bytes: value bytes, count unsigned.
 
 use std::collections::BTreeMap;
 
@@ -47,8 +45,8 @@ impl Tally {
         }
     }
 
-    /// A final `count(DISTINCT x)` whose values were counted elsewhere. It has their number as the
-    /// times of NULL, which is otherwise never added.
+    /// A final `count(DISTINCT x)` whose values were counted elsewhere. The result is stored as the
+    /// count of NULL, which a tally otherwise never contains.
     #[inline]
     pub fn counted(distinct: u64) -> Tally {
         let mut tally = Tally::new(AggregateFunction::CountDistinct);
@@ -82,8 +80,8 @@ impl Tally {
         self.drop_rare();
     }
 
-    /// Like [`Tally::add`] for the outcome of [`Value::encode_short`]. Returns false, and does
-    /// nothing, if the function would convert the value.
+    /// Like [`Tally::add`], for a value from [`Value::encode_short`]. Returns false, and does
+    /// nothing, if the function would have to convert the value first.
     #[inline]
     pub fn add_short(&mut self, short: (u128, usize), is_number: bool) -> bool {
         let is_as_it_is = !matches!(self.function, AggregateFunction::ApproxPercentile(_))
@@ -95,7 +93,7 @@ impl Tally {
         is_as_it_is
     }
 
-    /// Adds a value that is in the form in which it is counted.
+    /// Adds `times` copies of a value that is already normalised for this function.
     pub(super) fn add_counted(&mut self, value: &Value<'_>, times: u64) {
         let mut encoded = Vec::new();
         value.encode(&mut encoded);
@@ -107,11 +105,11 @@ impl Tally {
         self.drop_rare();
     }
 
-    /// Keeps the memory of `approx_top_k` bounded. No count becomes too low by more than the count
-    /// of all values, divided by [`AggregateFunction::counters`].
+    /// Drops rare values to bound the memory of `approx_top_k`. A count is underestimated by at
+    /// most the total count divided by [`AggregateFunction::counters`].
     #[inline]
     fn drop_rare(&mut self) {
-        // Twice as many are let in, so that this is rare.
+        // Allow twice the number of counters, so that pruning is infrequent.
         if let Some(counters) = self.function.counters()
             && self.counts.len() > 2 * counters
         {
@@ -135,7 +133,7 @@ impl Tally {
         self.counts.len() == 0
     }
 
-    /// The result as a single value; NULL for `top_k`, which has a list.
+    /// The result as a single value; NULL for `top_k`, whose result is a list.
     pub fn result(&self) -> Value<'static> {
         match self.function {
             AggregateFunction::Percentile(share) | AggregateFunction::ApproxPercentile(share) => {
@@ -149,7 +147,7 @@ impl Tally {
             AggregateFunction::SumDistinct => self.each_once().sum().result(),
             AggregateFunction::AvgDistinct => self.each_once().result(),
             _ => Value::Int(match self.counts.iter().next() {
-                // See `Tally::counted`.
+                // `Tally::counted` stores a precomputed result as the count of NULL.
                 Some(([0], distinct)) if self.counts.len() == 1 => distinct as i64,
                 _ => self.counts.len() as i64,
             }),
@@ -164,7 +162,7 @@ impl Tally {
         average
     }
 
-    /// The count of each value, by its text. NULL if that takes more than [`LIST_BYTES_MAX`].
+    /// For `collect`: a JSON object of each value's count. NULL if it exceeds [`LIST_BYTES_MAX`].
     fn multiset(&self) -> Value<'static> {
         if self.is_empty() || self.counts.len() > LIST_BYTES_MAX {
             return Value::Null;
@@ -206,13 +204,13 @@ impl Tally {
         let (TopK { k } | ApproxTopK { k }) = self.function else {
             return false;
         };
-        // An escape has at most 6 bytes, and the rest of an element less than 64.
+        // Upper bound: a byte escapes to at most 6, and the rest of an element is under 64 bytes.
         let is_long = |value: &[u8]| (value.len() * 6 + 64) * k as usize >= LIST_BYTES_MAX;
         self.counts.iter().any(|(value, _)| is_long(value))
             && !self.write_top(k, &mut String::new())
     }
 
-    /// Returns false if some of the values did not fit.
+    /// Writes the `k` most frequent values as JSON. Returns false if some of them did not fit.
     fn write_top(&self, k: u32, out: &mut String) -> bool {
         let mut values = self.values();
         let order = |left: &(Value<'_>, u64), right: &(Value<'_>, u64)| {
@@ -274,7 +272,7 @@ impl Tally {
     pub fn values(&self) -> Vec<(Value<'_>, u64)> {
         super::note_steps(self.counts.len());
         let decoded = self.counts.iter().map(|(mut bytes, times)| {
-            // These bytes were encoded here, or checked when they were read.
+            // Decoding cannot fail: the bytes were encoded here, or validated when read.
             (Value::decode(&mut bytes).unwrap_or(Value::Null), times)
         });
         decoded.collect()
@@ -311,7 +309,7 @@ impl Tally {
     }
 }
 
-/// The number that lies between two others, at `part` of the way.
+/// Interpolates linearly from `low` to `high` by the fraction `part`.
 pub(super) fn between(low: &Value<'_>, high: &Value<'_>, part: Decimal) -> Value<'static> {
     if low == high {
         return low.reborrow().into_owned();
@@ -327,7 +325,7 @@ pub(super) fn between(low: &Value<'_>, high: &Value<'_>, part: Decimal) -> Value
     }
 }
 
-/// The number with the first eight of its binary digits.
+/// Truncates a number to its eight most significant bits.
 pub(super) fn shortened(number: f64) -> f64 {
     const DIGITS_AFTER_FIRST: u32 = 7;
     let dropped = f64::MANTISSA_DIGITS - 1 - DIGITS_AFTER_FIRST;

@@ -1,4 +1,4 @@
-//! The values for properties of accumulators. The tests of `stream` mount this file too.
+//! Values for the property tests of accumulators. The tests of `stream` include this file too.
 
 use proptest::prelude::*;
 use streamgauge_common::decimal::Decimal;

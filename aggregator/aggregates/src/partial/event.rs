@@ -1,4 +1,4 @@
-//! The events of flows in the internal log. The format is at the top of `mod.rs`.
+//! Encodes record-level events for the internal log. The format is at the top of `mod.rs`.
 
 use bytes::Bytes;
 use streamgauge_common::bounds::TRUNCATED_BYTES;
@@ -12,13 +12,13 @@ use super::{
 };
 use crate::accumulator::Position;
 
-/// The part of a record that a flow needs.
+/// The position of a source record, and the fields of it that the job needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Event<'a> {
     pub position: Position,
     /// True if records right before this one have been removed from the source.
     pub follows_gap: bool,
-    /// See `physical-plan/events/input.rs`.
+    /// The encoded fields; see `physical-plan/events/input.rs`.
     pub payload: &'a [u8],
 }
 
@@ -29,7 +29,7 @@ pub struct Events<'a> {
     pub has_deltas: bool,
 }
 
-/// An event that was behind the watermark when it came. Merge decides whether it is late.
+/// An event that arrived behind combine's watermark. Merge decides whether it is late.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutOfOrderEvent {
     /// See [`super::LateCandidate::classified_at`].
@@ -40,7 +40,7 @@ pub struct OutOfOrderEvent {
 }
 
 impl PartialBatchBuilder {
-    /// Adds an event, and returns its size.
+    /// Adds an event, and returns its encoded size in bytes.
     #[inline]
     pub fn add_event(&mut self, event: &Event<'_>) -> usize {
         let before = self.begin_event(KIND_EVENTS);
@@ -50,8 +50,8 @@ impl PartialBatchBuilder {
         self.end_event(before)
     }
 
-    /// Like [`PartialBatchBuilder::add_event`], in ten bytes less if the event is close to the one
-    /// before.
+    /// Like [`PartialBatchBuilder::add_event`], but delta-encodes the position, which saves about
+    /// ten bytes if it is close to the previous event's.
     #[inline(always)]
     pub fn add_delta_event(&mut self, event: &Event<'_>) -> usize {
         let before = self.begin_event(KIND_DELTA_EVENTS);
@@ -69,7 +69,7 @@ impl PartialBatchBuilder {
         self.end_event(before)
     }
 
-    /// Begins a record unless the last one is of this kind. Returns the size that it had before.
+    /// Starts a new record unless the open one is of this kind. Returns the record's size so far.
     #[inline]
     fn begin_event(&mut self, kind: u8) -> usize {
         if self.events.first() == Some(&kind) {
@@ -83,12 +83,13 @@ impl PartialBatchBuilder {
         0
     }
 
-    /// Returns the size of the event that has begun at this place in its record.
+    /// Closes the record if it is full. Returns the size of the event that began at offset
+    /// `before`.
     #[inline]
     fn end_event(&mut self, before: usize) -> usize {
         let after = self.events.len();
         if after >= ROWS_RECORD_BYTES {
-            // Another full record is likely to follow.
+            // Preallocate, because another full record is likely to follow.
             let next = Vec::with_capacity(ROWS_RECORD_BYTES + 256);
             self.records
                 .push(std::mem::replace(&mut self.events, next).into());
@@ -98,7 +99,7 @@ impl PartialBatchBuilder {
 }
 
 impl<'a> Events<'a> {
-    /// Stop at the first error.
+    /// Iterates over the events. The caller must stop at the first error.
     pub fn iter(&self) -> impl Iterator<Item = Result<Event<'a>, CodecError>> + use<'a> {
         let (mut reader, has_deltas) = (Reader::new("event", self.bytes), self.has_deltas);
         let mut last = Position::default();
@@ -115,7 +116,7 @@ impl<'a> Events<'a> {
     }
 }
 
-/// `last` has the position of the event before, and gets that of this one.
+/// Reads a delta-encoded event. `last` is the previous event's position, and is updated.
 #[inline(always)]
 fn read_delta_event<'a>(
     reader: &mut Reader<'a>,
@@ -171,7 +172,7 @@ impl OutOfOrderEvent {
 }
 
 impl SourceRecord {
-    /// Stands in for a record of which only the position and some columns are left.
+    /// A substitute for a source record of which only the position and some columns remain.
     #[inline]
     pub fn at(position: Position, value: Vec<u8>) -> SourceRecord {
         SourceRecord {
@@ -184,8 +185,8 @@ impl SourceRecord {
         }
     }
 
-    /// Takes only the beginnings of the key and the value of a record that has `bytes` in all. The
-    /// header `streamgauge.truncated` has that size.
+    /// Sets the key and the value, each truncated to `TRUNCATED_BYTES`. The header
+    /// `streamgauge.truncated` holds `bytes`, the record's full size.
     pub fn with_truncated(
         self,
         key: Option<&[u8]>,

@@ -1,5 +1,5 @@
-//! Reads the batches of the first release, at levels 1 and 2. They have rows, late candidates and
-//! dead letters, and differ from today's in two records:
+//! Reads the batches of the first release, at format levels 1 and 2. They have rows, late
+//! candidates and dead letters, and differ from the current format in two records:
 //!
 //! ```text
 //! header              level u8 | combiner signed32 | source partition count signed32
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::watermark::WATERMARK_MIN;
 
-/// True if this first record of a batch has one of these levels.
+/// True if `bytes`, the first record of a batch, is a header of format level 1 or 2.
 pub fn is_header(bytes: &[u8]) -> bool {
     matches!(bytes.first(), Some(1 | 2))
 }
@@ -43,7 +43,7 @@ pub fn decode_header(bytes: &[u8]) -> Result<PartialHeader, CodecError> {
     Ok(header)
 }
 
-/// Reads a record after the first.
+/// Decodes a record that follows the header.
 pub fn decode_partial(bytes: &[u8]) -> Result<Partial<'_>, CodecError> {
     let mut reader = Reader::new("partial record", bytes);
     if reader.byte()? != KIND_LATE_CANDIDATE {

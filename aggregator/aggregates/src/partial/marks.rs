@@ -1,4 +1,4 @@
-//! The marks in the header of a batch, beside its offset ranges and requests.
+//! The optional fields (*marks*) in the header of a batch from combine to merge.
 //!
 //! ```text
 //! flush   id, 8 bytes | watermarks: count, each signed
@@ -15,40 +15,41 @@ use streamgauge_common::codec::{CodecError, Reader, put_bytes, put_signed, put_u
 
 #[derive(Debug, Default)]
 pub struct Marks {
-    /// True if more records are read right after this batch, so that tables need not be written.
+    /// True if more records follow right after this batch, so merge can defer emitting table rows.
     pub is_backlog: bool,
-    /// Set if a stage of the job aligns the barriers of its senders.
+    /// Identifies the batch's flush. Set if a stage of the job aligns the barriers of its senders.
     pub flush: Option<Flush>,
-    /// Set if the job has a floor.
+    /// Set if the job has a floor, the time up to which its results are final.
     pub floor: Option<FloorMark>,
-    /// Set if the job's rules evaluate each group in its own time.
+    /// Set if the job's alert rules evaluate each group in its own time.
     pub rules: Option<RuleMark>,
-    /// Set for rules from `metadata.version` 33 on.
+    /// The records that the source of alert rules has lost. Set from `metadata.version` 33 on.
     pub losses: Option<LossMark>,
-    /// The checksum of the unchanged offset ranges, if the batch omits them. It has at least one
-    /// other.
+    /// The checksum of the unchanged offset ranges, if the batch omits them. The batch still lists
+    /// at least one range.
     pub omitted_ranges: Option<u64>,
-    /// Set while the combiner drops the duplicates of rows in its earlier batches, so that no other
-    /// combiner's may stand in for those. No dropped row has a later event time.
+    /// The latest event time of the rows that the combiner dropped as duplicates of rows in its
+    /// earlier batches. While it is set, merge refuses this batch after another combiner's.
     pub duplicates_to: Option<i64>,
 }
 
-/// What rules need to tell a blind group from a silent one; see `alert/visibility.rs`.
+/// The losses by which alert rules distinguish a group whose records were lost from one that is
+/// silent; see `alert/visibility.rs`.
 #[derive(Clone, Debug, Default)]
 pub struct LossMark {
     /// A bit for each rule whose columns are expected to have values.
     pub expecting_rules: u64,
-    /// By group: the event time up to which its records have arrived and given no result.
+    /// For each group: the event time up to which its records arrived but produced no result.
     pub groups: BTreeMap<Vec<u8>, i64>,
-    /// The first and the last event time at which records of unknown groups were lost.
+    /// The event time ranges (first, last) in which records of unknown groups were lost.
     pub unattributed: Vec<(i64, i64)>,
-    /// The same for each sender of such records. The header ends with them, if there are any.
+    /// Like `unattributed`, for each sender of such records. Encoded at the header's end, if any.
     pub senders: Vec<(i64, i64)>,
 }
 
 impl LossMark {
-    /// As the end of an unattributed range: the job has restarted at the range's beginning, and
-    /// cannot tell yet whether earlier losses have ended.
+    /// An end of an unattributed range which means that the job restarted at the range's start, and
+    /// it is not yet known whether earlier losses have ended.
     pub const END_UNKNOWN: i64 = i64::MAX;
 
     /// The time up to which losses may explain the silence of a group.
@@ -100,14 +101,14 @@ pub(super) fn read_ranges(reader: &mut Reader<'_>) -> Result<Vec<(i64, i64)>, Co
         .collect()
 }
 
-/// The times at which the results of a batch have arrived.
+/// The times at which a batch's results arrived, for the evaluation of alert rules.
 #[derive(Clone, Copy, Debug)]
 pub struct RuleMark {
     /// The windows that end by this time were evaluated before the batch.
     pub reported_to: i64,
     pub clock_ms: i64,
-    /// True while senders may hold records back after an outage of brokers. The header ends with
-    /// this, from `metadata.version` 34 on.
+    /// True while producers may still hold records back after a broker outage. It is the header's
+    /// last field, from `metadata.version` 34 on.
     pub awaits_producers: bool,
 }
 
@@ -115,7 +116,7 @@ impl RuleMark {
     pub fn encode(self, out: &mut Vec<u8>) {
         put_signed(out, self.reported_to);
         put_signed(out, self.clock_ms);
-        // The watermark of the source's job, which does not pass the clock.
+        // The "source's time" field: the source job's watermark, which is at most the clock.
         put_signed(out, self.clock_ms);
     }
 
@@ -129,7 +130,7 @@ impl RuleMark {
     }
 }
 
-/// The floor by which combine has classified the records of a batch.
+/// The floor (the time up to which results are final) that combine applied to a batch's records.
 #[derive(Clone, Copy, Debug)]
 pub struct FloorMark {
     pub floor: i64,
@@ -155,8 +156,8 @@ impl FloorMark {
 pub struct Flush {
     /// Two batches have the same id only if their offset ranges also end at the same offsets.
     pub id: u64,
-    /// The watermarks at which the out-of-order events of any of the batches have arrived. Each
-    /// partition reports at all of them.
+    /// The watermarks at which the out-of-order events of the flush's batches arrived. Every
+    /// partition emits results at each of these watermarks.
     pub classified_at: Vec<i64>,
 }
 

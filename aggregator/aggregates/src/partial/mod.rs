@@ -41,11 +41,11 @@
 //!                     | headers: count, each: name bytes, value optional bytes
 //! ```
 //!
-//! An [`OffsetRange`] has the offsets of a source partition that the batch accounts for,
-//! including offsets that hold no records. In each internal partition, the offset ranges of one
-//! source follow one another without gaps or overlaps. Merge takes a batch only if all its offset
-//! ranges continue what merge has. A batch may omit the offset ranges that have not changed. Its
-//! checksum of them then shows merge whether an earlier batch was lost.
+//! An [`OffsetRange`] has the offsets of a source partition that the batch covers, including
+//! offsets that hold no records. In each internal partition, the offset ranges of one source follow
+//! one another without gaps or overlaps. Merge accepts a batch only if all its offset ranges
+//! continue those accepted before. A batch may omit the offset ranges that have not changed. It
+//! then carries their checksum, by which merge detects a lost earlier batch.
 
 mod event;
 pub mod legacy;
@@ -81,39 +81,39 @@ const ROWS_RECORD_BYTES: usize = 32 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OffsetRange {
     pub source_partition: i32,
-    /// The source partition's leader epoch when the combiner took the partition on.
+    /// The source partition's leader epoch when it was assigned to the combiner.
     pub leader_epoch: i32,
     pub from_offset: i64,
     pub to_offset: i64,
     /// The source partition's own watermark at `to_offset`.
     pub watermark: i64,
     /// If true, the source partition does not hold back the job's watermark, until a later offset
-    /// range says otherwise.
+    /// range clears this flag.
     pub idle: bool,
-    /// True if merge had told the sender that it has no offset range of this source partition yet.
-    /// Only such an offset range may be merge's first. If any offset range could be the first,
-    /// merge would take a batch whose predecessor was lost.
+    /// True if merge had reported having no offset range of this source partition yet. Merge
+    /// accepts only such a range as its first. Otherwise it could accept a batch whose predecessor
+    /// was lost.
     pub initial: bool,
 }
 
-/// The first record of a batch.
+/// The header of a batch, which is its first record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartialHeader {
     /// The combiner that made this batch. Source partitions of the same combiner share one
     /// watermark.
     pub combiner_id: i32,
-    /// How many partitions the source topic has, as far as the combiner knows. The job's watermark
-    /// waits for all of them.
+    /// The source topic's partition count, as known to the combiner. The job's watermark waits for
+    /// all of these partitions.
     pub source_partition_count: i32,
-    /// The highest watermark of merge at which it may take this batch: the windows of all rows are
-    /// open then. Merge's watermark can be higher if another combiner has sent offset ranges of the
-    /// same sources. `i64::MAX` means that there is no limit.
+    /// Merge accepts this batch only while its watermark is at most this, so that the windows of
+    /// all rows are still open. Merge's watermark can be higher if another combiner has sent offset
+    /// ranges of the same sources. `i64::MAX` means that there is no limit.
     pub watermark_limit: i64,
-    /// All source partitions are quiet, and by the clock of the combiner's broker every window is
-    /// over whose last millisecond is at or below this time. So merge reports these windows,
-    /// although its watermark may not have passed them. `WATERMARK_MIN` if there are none.
+    /// Merge emits the windows whose last millisecond is at or below this time, even if its
+    /// watermark has not passed them. Set from the clock of the combiner's broker when all source
+    /// partitions are idle and fully read. `WATERMARK_MIN` if there are no such windows.
     pub report_to: i64,
-    /// True if merge is to report open windows, too ([`crate::emission::Emission`]).
+    /// True if merge must also emit results for open windows ([`crate::emission::Emission`]).
     pub reports_open: bool,
     /// How many records follow in the batch.
     pub records: u32,
@@ -131,14 +131,14 @@ pub struct SourceRecord {
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// When merge must add a row.
+/// When merge must apply a row, relative to the emission of windows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowTime {
     /// Before anything else in its batch. The first window of the row's pane was still open when
     /// its records arrived.
     First,
-    /// Once everything is reported that was over at this watermark. Some windows of the row's pane
-    /// were closed when its records arrived, and must not get them.
+    /// After emitting the windows that are closed at this watermark. Some windows of the row's pane
+    /// were closed when its records arrived, and must not include them.
     At(i64),
 }
 
@@ -146,17 +146,16 @@ pub enum RowTime {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowBytes<'a> {
     pub time: RowTime,
-    /// Of rows and candidates with the same time, those with a lower number came first. A candidate
-    /// came before the row with its number.
+    /// The arrival order among rows and late candidates with the same `time`. A candidate arrived
+    /// before the row with the same number.
     pub order: u64,
     pub pane: Window,
     pub group: &'a [u8],
     pub accumulators: &'a [u8],
 }
 
-/// A record whose windows were all over as far as the combiner could tell. Only merge knows the
-/// watermark of the whole job: it either sends the record to the late topic or adds its row after
-/// all.
+/// A record whose windows were all closed by the combiner's watermark. Only merge has the watermark
+/// of the whole job: it either sends the record to the late topic or applies its row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LateCandidate<'a> {
     /// The watermark by which the combiner classified the record: the minimum over its sources when
@@ -207,14 +206,14 @@ pub struct PartialBatchBuilder {
     rows: Vec<u8>,
     timed_rows: Vec<u8>,
     events: Vec<u8>,
-    /// If `events` has deltas: the position of the last one.
+    /// The position of the last event in `events`, as the base for delta encoding.
     last_event: Position,
-    /// The pane of the last row, which is mostly that of the next one, and its bytes.
+    /// The last row's pane and its encoding, cached because the next row usually shares it.
     pane: (Option<Window>, Vec<u8>),
 }
 
 impl PartialBatchBuilder {
-    /// Adds a row. The function `accumulators` appends the bytes of its accumulators.
+    /// Adds a row. The callback `accumulators` appends the row's encoded accumulators.
     #[inline]
     pub fn add_row(
         &mut self,
@@ -243,7 +242,7 @@ impl PartialBatchBuilder {
         put_bytes(rows, group);
         put_written(rows, accumulators);
         if rows.len() >= ROWS_RECORD_BYTES {
-            // Another full record is likely to follow.
+            // Preallocate, because another full record is likely to follow.
             let next = Vec::with_capacity(ROWS_RECORD_BYTES + 256);
             self.records
                 .push(Bytes::from(std::mem::replace(rows, next)));
@@ -256,7 +255,7 @@ impl PartialBatchBuilder {
         self.records.push(record);
     }
 
-    /// Takes out everything that was added.
+    /// Removes and returns all records added so far.
     pub fn take_records(&mut self) -> Vec<Bytes> {
         self.close_records();
         std::mem::take(&mut self.records)
@@ -277,7 +276,7 @@ impl PartialBatchBuilder {
         );
     }
 
-    /// Completes the batch. The header's count of records is set here, whatever it was.
+    /// Completes the batch. `header.records` is ignored, and the actual count is written.
     pub fn finish(mut self, internal_partition: i32, header: PartialHeader) -> PartialBatch {
         self.close_records();
         let mut records = Vec::with_capacity(self.records.len() + 1);
@@ -335,8 +334,8 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
     out
 }
 
-/// The [checksum](Marks::omitted_ranges) of offset ranges, each as its source, leader epoch, end
-/// offset and state. Each step is a bijection, so a difference in one value always shows.
+/// The [checksum](Marks::omitted_ranges) of offset ranges, each given as its source, leader epoch,
+/// end offset and state. Each step is a bijection, so changing any one value changes the checksum.
 pub fn checksum_of_ranges(
     offset_ranges: impl Iterator<Item = (i32, i32, i64, SourceWatermark)>,
 ) -> u64 {
@@ -469,8 +468,8 @@ pub fn read_source_record(reader: &mut Reader<'_>) -> Result<SourceRecord, Codec
     })
 }
 
-/// Encodes a late candidate. The function `accumulators` appends the accumulators of its row, which
-/// holds this record alone.
+/// Encodes a late candidate. The callback `accumulators` appends the accumulators of its row, which
+/// aggregates only this record.
 pub fn encode_late_candidate(
     classified_at: i64,
     order: usize,
@@ -489,7 +488,6 @@ pub fn encode_late_candidate(
     Bytes::from(out)
 }
 
-/// Encodes a dead letter.
 pub fn encode_dead_letter(reason: &str, record: &SourceRecord) -> Bytes {
     let mut out = vec![KIND_DEAD_LETTER];
     put_bytes(&mut out, reason.as_bytes());
@@ -497,12 +495,12 @@ pub fn encode_dead_letter(reason: &str, record: &SourceRecord) -> Bytes {
     Bytes::from(out)
 }
 
-/// Reads the first record of a batch.
+/// Decodes the header, which is the first record of a batch.
 pub fn decode_header(bytes: &[u8]) -> Result<PartialHeader, CodecError> {
     decode_marked_header(bytes).map(|(header, _)| header)
 }
 
-/// Also returns the batch's marks.
+/// Decodes the header of a batch together with its marks.
 pub fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks), CodecError> {
     if legacy::is_header(bytes) {
         return Ok((legacy::decode_header(bytes)?, Marks::default()));
@@ -574,7 +572,7 @@ pub fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks), Code
     ))
 }
 
-/// Reads a record after the first.
+/// Decodes a record that follows the header.
 pub fn decode_partial(bytes: &[u8]) -> Result<Partial<'_>, CodecError> {
     let mut reader = Reader::new("partial record", bytes);
     match reader.byte()? {
@@ -624,7 +622,7 @@ impl<'a> Rows<'a> {
 struct RowReader<'a> {
     rest: &'a [u8],
     are_timed: bool,
-    /// The pane of the last row, which is mostly that of the next one.
+    /// The last row's pane and its encoding, cached because the next row usually shares it.
     last_pane: Option<(Prefix, Window)>,
 }
 
@@ -633,7 +631,7 @@ impl<'a> Iterator for RowReader<'a> {
 
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
-        // Nothing follows an error.
+        // Take the remaining bytes, so that iteration ends after an error.
         let bytes = std::mem::take(&mut self.rest);
         if bytes.is_empty() {
             return None;

@@ -1,4 +1,4 @@
-//! The payload of an event whose source has upserts.
+//! The payload of an event from an upsert source.
 //!
 //! ```text
 //! upsert   flags u8 (1 has a row, 2 is a revision, 4 may be recomputed) | key optional bytes
@@ -19,11 +19,12 @@ pub struct Upsert<'a> {
     pub key: Option<&'a [u8]>,
     /// The record's Kafka timestamp.
     pub timestamp: i64,
-    /// See `Latest::replaces_from`.
+    /// The record replaces those of its key with timestamps from this time up to its own.
     pub replaces_from: i64,
     /// True if the record is known to replace an earlier one. Set only where there is no row.
     pub is_revision: bool,
-    /// True if the record is not late when its windows are closed; see `stream/operators/revised`.
+    /// True if the record does not count as late even though its windows are closed; see
+    /// `stream/operators/revised`.
     pub may_be_recomputed: bool,
     /// `None` for a tombstone, and for a record that is filtered out or unreadable.
     pub row: Option<&'a [u8]>,

@@ -7,7 +7,7 @@ fn floor(time: i64, step: i64, offset: i64) -> Option<i64> {
     time.checked_sub(time.checked_sub(offset)?.rem_euclid(step))
 }
 
-/// See [`super::WindowAssigner::hopping`].
+/// Hopping windows of a fixed size; see [`super::WindowAssigner::hopping`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HoppingWindows {
     size_ms: i64,
@@ -50,7 +50,7 @@ impl HoppingWindows {
         self.starting_at(before.start().checked_add(self.every_ms)?)
     }
 
-    /// From the last end of a window at or before `time` to the next one.
+    /// The interval from the last window end at or before `time` to the next window end.
     pub(super) fn step_at(&self, time: i64) -> Option<Window> {
         let start = self.last_ending_by(time)?.end();
         Window::new(start, start.checked_add(self.every_ms)?)
@@ -64,7 +64,7 @@ impl HoppingWindows {
         if first > last {
             return None;
         }
-        // The nearest bounds around the timestamp: a window starts or ends there.
+        // The pane lies between the nearest window bounds (starts or ends) around the timestamp.
         let start = last.start().max(before.end());
         let end = first.end().min(last.start().checked_add(self.every_ms)?);
         Some(Pane {
@@ -75,7 +75,7 @@ impl HoppingWindows {
     }
 }
 
-/// See [`super::WindowAssigner::cumulative`].
+/// Cumulative windows of a fixed maximum size; see [`super::WindowAssigner::cumulative`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CumulativeWindows {
     size_ms: i64,
@@ -110,7 +110,8 @@ impl CumulativeWindows {
         })
     }
 
-    /// `time` lies between the ends of the pane's first and last window.
+    /// The pane's first window that ends after `time`, which must lie between the ends of the
+    /// pane's first and last window.
     #[inline]
     pub fn first_ending_after(&self, pane: &Pane, time: i64) -> Option<Window> {
         let step = floor(time, self.every_ms, pane.last.start())?;
@@ -118,7 +119,8 @@ impl CumulativeWindows {
         Window::new(pane.last.start(), end)
     }
 
-    /// `time` lies between the ends of the pane's first and last window.
+    /// The pane's last window that ends at or before `time`, which must lie between the ends of the
+    /// pane's first and last window.
     #[inline]
     pub fn last_ending_by(&self, pane: &Pane, time: i64) -> Option<Window> {
         let end = floor(time, self.every_ms, pane.last.start())?;

@@ -6,12 +6,12 @@
 //! timestamp of its result. It fires once the watermark is at or past that instant. A record that
 //! arrives for it afterwards is late (Flink's `isWindowLate`).
 //!
-//! **Panes.** Windows may overlap, but a record is accumulated once: in its [`Pane`], the stretch
-//! of time between two neighbouring window bounds. Every window is a run of panes. So a record
-//! costs the same however many windows it is in.
+//! **Panes.** Windows may overlap, but a record is accumulated once: in its [`Pane`], the interval
+//! between two adjacent window bounds. Every window is a sequence of panes. So a record costs the
+//! same however many windows it is in.
 //!
-//! **Sessions.** A session is not known before its records are. A record's pane is the session that
-//! it would make alone, and panes of a group that touch are merged.
+//! **Sessions.** A session's bounds depend on its records. A record's pane is the session that it
+//! would form alone, and a group's panes are merged where they touch.
 
 mod calendar;
 mod fixed;
@@ -32,8 +32,8 @@ pub struct Window {
 }
 
 impl Window {
-    /// `None` unless `start < end` and both lie within the range of timestamps that watermarks can
-    /// pass.
+    /// Creates a window. `None` unless `start < end` and both lie within the range of timestamps
+    /// that watermarks can pass.
     #[inline]
     pub fn new(start: i64, end: i64) -> Option<Window> {
         (start < end && start > i64::MIN && end < i64::MAX).then_some(Window { start, end })
@@ -77,7 +77,7 @@ impl Window {
     }
 }
 
-/// The stretch of time in which a record is accumulated, and the windows that contain it.
+/// The time interval in which a record is accumulated, and the windows that contain it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pane {
     pub span: Window,
@@ -89,8 +89,8 @@ pub struct Pane {
 
 /// The window assigner of a job.
 ///
-/// All windows of an assigner but sessions form a sequence in which neither starts nor ends ever go
-/// back, and no two have the same end.
+/// Except for sessions, an assigner's windows form a sequence in which neither starts nor ends ever
+/// decrease, and no two have the same end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WindowAssigner {
     /// Windows of a fixed size that begin at regular times. Tumbling windows are those whose size
@@ -98,11 +98,11 @@ pub enum WindowAssigner {
     Hopping(HoppingWindows),
     /// Windows that share their start and grow by a step, until the next start.
     Cumulative(CumulativeWindows),
-    /// Windows of all these kinds that follow the calendar and the clock of a time zone.
+    /// Tumbling, hopping or cumulative windows that follow the calendar and clock of a time zone.
     Calendar(CalendarWindows),
-    /// Windows of a group that end once it had no record for a while.
+    /// Per-group windows that end after a gap without records.
     Session(SessionWindows),
-    /// See [`WindowAssigner::steps`].
+    /// The intervals between another assigner's window ends; see [`WindowAssigner::steps`].
     Steps(Box<WindowAssigner>),
 }
 
@@ -118,7 +118,7 @@ impl WindowAssigner {
         Self::hopping(size_ms, size_ms, offset_ms)
     }
 
-    /// A single window for all times that records have.
+    /// A single global window that covers all event times.
     #[inline]
     pub fn endless() -> WindowAssigner {
         Self::tumbling(1 << 61, -(1 << 60)).expect("the offset is within the size")
@@ -130,19 +130,19 @@ impl WindowAssigner {
         HoppingWindows::new(size_ms, every_ms, offset_ms).map(WindowAssigner::Hopping)
     }
 
-    /// Windows that begin every `size_ms` and are reported every `every_ms` until they have their
+    /// Windows that begin every `size_ms` and are emitted every `every_ms` until they reach their
     /// full size. `None` unless `0 < every_ms <= size_ms` and `|offset_ms| < size_ms`.
     pub fn cumulative(size_ms: i64, every_ms: i64, offset_ms: i64) -> Option<WindowAssigner> {
         CumulativeWindows::new(size_ms, every_ms, offset_ms).map(WindowAssigner::Cumulative)
     }
 
     /// Windows of `size`, of which one begins every `every`, in a time zone such as Europe/Berlin.
-    /// Windows with `size == every` are tumbling ones. `None` unless one of the lengths depends on
-    /// the calendar, a step within a day is a part of it such as 1 or 6 hours, and the offset is
+    /// They are tumbling if `size == every`. `None` unless one of the lengths depends on the
+    /// calendar, a fixed `every` divides a day evenly (such as 1 or 6 hours), and the offset is
     /// shorter than `every`.
     ///
-    /// Windows of months that begin every so many days or hours would not be regular. So a window
-    /// ends at each of these steps instead.
+    /// If `size` is in months and `every` in days or hours, the windows' ends are aligned to
+    /// `every` instead of their starts, because the windows would otherwise be irregular.
     pub fn calendar_hopping(
         size: Length,
         every: Length,
@@ -152,8 +152,8 @@ impl WindowAssigner {
         CalendarWindows::hopping(size, every, time_zone, offset_ms).map(WindowAssigner::Calendar)
     }
 
-    /// Windows that begin every `size` and are reported every `every`, counted from their start,
-    /// until they have their full size. `None` unless `size` depends on the calendar and neither
+    /// Windows that begin every `size` and are emitted every `every`, counted from their start,
+    /// until they reach their full size. `None` unless `size` depends on the calendar and neither
     /// `every` nor the offset is longer.
     pub fn calendar_cumulative(
         size: Length,
@@ -164,20 +164,20 @@ impl WindowAssigner {
         CalendarWindows::cumulative(size, every, time_zone, offset_ms).map(WindowAssigner::Calendar)
     }
 
-    /// Sessions that end after `gap_ms` without a record. Those longer than `max_ms` are cut at its
-    /// multiples since the epoch. `None` unless `0 < gap_ms <= max_ms`.
+    /// Sessions that end after `gap_ms` without a record. A session longer than `max_ms` is split
+    /// at the multiples of `max_ms` since the epoch. `None` unless `0 < gap_ms <= max_ms`.
     #[inline]
     pub fn session(gap_ms: i64, max_ms: Option<i64>) -> Option<WindowAssigner> {
         SessionWindows::new(gap_ms, max_ms).map(WindowAssigner::Session)
     }
 
-    /// Windows without gaps or overlaps, in each of which at most one window of this assigner ends,
-    /// or one of each group for sessions.
+    /// An assigner of consecutive, non-overlapping intervals, each of which contains at most one of
+    /// this assigner's window ends (for sessions, at most one per group).
     pub fn steps(&self) -> WindowAssigner {
         WindowAssigner::Steps(Box::new(self.clone()))
     }
 
-    /// The stretch around a time between two neighbouring ends of windows. For sessions, see
+    /// The interval between two adjacent window ends that contains `time`. For sessions, see
     /// [`SessionWindows::step_at`].
     fn step_at(&self, time: i64) -> Option<Window> {
         match self {
@@ -205,7 +205,8 @@ impl WindowAssigner {
         }
     }
 
-    /// Like [`WindowAssigner::pane_at`], but see [`SessionWindows::watched`].
+    /// Like [`WindowAssigner::pane_at`], but rounds a session's end up
+    /// ([`SessionWindows::watched`]).
     #[inline]
     pub fn watched_at(&self, timestamp: i64) -> Option<Pane> {
         match self {
@@ -214,14 +215,14 @@ impl WindowAssigner {
         }
     }
 
-    /// How far a window can end after a record that it has, in milliseconds, or a little more.
+    /// An upper bound on the time from a record to the end of any of its windows, in milliseconds.
     pub fn reach_ms(&self) -> i64 {
         match self {
             WindowAssigner::Hopping(windows) => windows.size_ms(),
             WindowAssigner::Cumulative(windows) => windows.size_ms(),
             WindowAssigner::Session(sessions) => sessions.gap_ms(),
             WindowAssigner::Steps(others) => others.reach_ms(),
-            // Days and months have different lengths, but none is twice as long as another.
+            // Double a sample window's length: no day or month is twice as long as another.
             WindowAssigner::Calendar(windows) => windows.pane_at(0).map_or(i64::MAX, |pane| {
                 let length_ms = pane.last.end.saturating_sub(pane.last.start);
                 length_ms.saturating_mul(2)
@@ -229,7 +230,7 @@ impl WindowAssigner {
         }
     }
 
-    /// True if a time may lie in several windows, of whatever groups.
+    /// True if a time may lie in several windows, including sessions of different groups.
     pub fn has_overlaps(&self) -> bool {
         match self {
             WindowAssigner::Session(_) => true,
@@ -240,7 +241,7 @@ impl WindowAssigner {
     }
 
     /// The first window that ends after `time`, whether it has records or not. `None` for sessions,
-    /// which are not known without records.
+    /// whose bounds depend on their records.
     pub fn next_ending_after(&self, time: i64) -> Option<Window> {
         match self {
             WindowAssigner::Hopping(windows) => windows.first_ending_after(time),
@@ -251,7 +252,7 @@ impl WindowAssigner {
         }
     }
 
-    /// The distance between the ends of two windows near this time. `None` for sessions.
+    /// The distance between two consecutive window ends after `near_ms`. `None` for sessions.
     pub fn step_ms(&self, near_ms: i64) -> Option<i64> {
         let first = self.next_ending_after(near_ms)?.end();
         Some((self.next_ending_after(first)?.end() - first).max(1))
@@ -269,7 +270,7 @@ impl WindowAssigner {
             WindowAssigner::Hopping(windows) => windows.first_ending_after(time),
             WindowAssigner::Cumulative(windows) => windows.first_ending_after(pane, time),
             WindowAssigner::Calendar(windows) => windows.first_ending_after(time),
-            // A record has one session, and one step.
+            // These panes have a single window, which the checks above have handled.
             WindowAssigner::Session(_) | WindowAssigner::Steps(_) => None,
         }
     }

@@ -1,8 +1,8 @@
-//! Sessions: windows that end once a group had no record for a while.
+//! Session windows, which end when a group has had no record for the gap time.
 
 use super::{Pane, Window};
 
-/// See [`super::WindowAssigner::session`].
+/// The parameters of session windows; see [`super::WindowAssigner::session`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionWindows {
     gap_ms: i64,
@@ -20,19 +20,19 @@ impl SessionWindows {
         self.gap_ms
     }
 
-    /// The longest that a session may be before it is cut.
+    /// The length beyond which a session is split.
     pub fn max_ms(&self) -> Option<i64> {
         self.max_ms
     }
 
-    /// The session that a record makes alone.
+    /// The session of a single record.
     #[inline]
     pub fn alone(&self, timestamp: i64) -> Option<Window> {
         Window::new(timestamp, timestamp.checked_add(self.gap_ms)?)
     }
 
-    /// The stretch between two times at which long sessions are cut. Without a maximum, there is
-    /// one for all times.
+    /// The interval between the two multiples of `max_ms` around `timestamp`, at which long
+    /// sessions are split. Without a maximum, it covers all time.
     #[inline]
     pub fn cell(&self, timestamp: i64) -> Window {
         let always = Window {
@@ -46,8 +46,8 @@ impl SessionWindows {
         Window::new(start, start.saturating_add(max_ms)).unwrap_or(always)
     }
 
-    /// A record's own window, as far as the next time at which a long session would be cut. Once it
-    /// is closed, the record may be late.
+    /// A record's pane. Its window is the record's own session, ending at the next multiple of
+    /// `max_ms` at the latest. Once that window is closed, the record may be late.
     #[inline]
     pub fn pane_at(&self, timestamp: i64) -> Option<Pane> {
         let span = self.alone(timestamp)?;
@@ -60,7 +60,8 @@ impl SessionWindows {
         })
     }
 
-    /// The stretch around a time, of a second to ten, in which at most one session of a group ends.
+    /// An interval around `time`, usually 1 to 10 s long, in which at most one session per group
+    /// ends.
     pub(super) fn step_at(&self, time: i64) -> Option<Window> {
         let step_ms = (self.gap_ms / 60).clamp(self.gap_ms.min(1_000), 10_000);
         let start = time.checked_sub(time.rem_euclid(step_ms))?;
@@ -68,7 +69,8 @@ impl SessionWindows {
         if self.max_ms.is_none() {
             return Window::new(start, end);
         }
-        // Where a long session is cut, another one may have ended right before.
+        // Give the millisecond before a split its own step: one session may end at the split, and
+        // another one just before it.
         let cell = self.cell(time);
         let cut = cell.end - 1;
         match time < cut {
@@ -77,8 +79,8 @@ impl SessionWindows {
         }
     }
 
-    /// A window that ends when a session does, or a little later: up to 50 ms or, if the gap is
-    /// long, a ten-thousandth of it. There are far fewer of these than sessions.
+    /// A pane whose window ends at the session's end, rounded up by at most 50 ms or, for a long
+    /// gap, a ten-thousandth of the gap. So many sessions share one such window.
     #[inline]
     pub fn watched(&self, session: Window) -> Option<Pane> {
         let step_max = (self.gap_ms / 10_000).clamp(50, 1000);

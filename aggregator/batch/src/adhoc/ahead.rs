@@ -1,9 +1,9 @@
 //! Decodes the next *chunks* of a query's records on several threads.
 //!
-//! A chunk has the pieces of all partitions in the order of reading, and the query takes the
-//! chunks in that order. So no answer depends on the number of threads or on their timing. As
-//! in a job, a chunk also becomes a [pre-aggregate](streamgauge_stream::combine::pre_aggregate)
-//! while that saves work. The query's own thread prepares chunks too, so it never waits for a free
+//! A chunk has pieces (parts of batches) of all partitions in read order, and the query consumes
+//! the chunks in that order. So results do not depend on the number of threads or on their timing.
+//! As in a job, a chunk is also [pre-aggregated](streamgauge_stream::combine::pre_aggregate) while
+//! that saves work. The query's own thread prepares chunks too, so it never waits for a free
 //! thread.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,28 +24,29 @@ use streamgauge_stream::combine::{CombineError, Combiner};
 
 use super::top_n_filter::TopNFilter;
 
-/// The memory of a chunk with its columns, unless one piece is larger.
+/// The target memory of a chunk, including its decoded columns. One large piece can exceed it.
 const CHUNK_BYTES: Knob<usize> = Knob {
     production: 512 << 10,
     test: 8 << 10,
 };
-/// Each chunk of a top-N can have N candidates. So it has [`CHUNK_BYTES`] for so many rows.
+/// A top-N chunk gets [`CHUNK_BYTES`] per this many rows of N, since it can yield N candidates.
 const ROWS_PER_CHUNK: usize = 16;
-/// Partials that take more than this fraction of their chunk cost merge more than they save.
+/// Pre-aggregation is abandoned if its partials exceed the chunk's size divided by this, because
+/// they would cost merge more than they save.
 const PARTIALS_DIVISOR: Knob<usize> = Knob {
     production: 16,
     test: 2,
 };
-/// After a pre-aggregate has failed, so many chunks are only decoded.
+/// After pre-aggregation fails, this many chunks are decoded without it.
 const RESTING_CHUNKS: Knob<usize> = Knob {
     production: 64,
     test: 1,
 };
 
-/// Runs a task on another thread, now, later or never.
+/// Submits a task to another thread. The task may run immediately, later or never.
 pub type Spawn = fn(Box<dyn FnOnce() + Send>);
 
-/// Records of one batch.
+/// Some or all of the records of one fetched batch.
 #[derive(Debug)]
 pub(super) struct Piece {
     pub source: i32,
@@ -55,7 +56,7 @@ pub(super) struct Piece {
     /// The records before this offset are not read.
     pub from_offset: i64,
     pub columns: Option<Columns>,
-    /// See [`Combiner::add_candidates`].
+    /// The top-N filter's outcome for each record; see [`Combiner::add_candidates`].
     pub outcomes: Option<Vec<Outcome>>,
 }
 
@@ -69,17 +70,17 @@ pub(super) struct Chunk {
 #[derive(Debug)]
 pub(super) struct ReadAhead {
     shared: Arc<Shared>,
-    /// The number of other threads, and the way to them.
+    /// The number of helper threads, and the function that submits tasks to them.
     pub threads: Option<(usize, Spawn)>,
     pub is_prefiltered: bool,
     /// The pieces of the next chunk, and their memory.
     open: (Vec<Piece>, usize),
     begun: VecDeque<Begun>,
-    /// By source: the offset after its last piece.
+    /// The offset after the last queued piece, keyed by source partition.
     offsets: BTreeMap<i32, i64>,
     chunk_bytes: usize,
     bytes_max: usize,
-    /// So many more chunks get no pre-aggregate.
+    /// The number of upcoming chunks for which pre-aggregation is skipped.
     resting: usize,
 }
 
@@ -93,11 +94,11 @@ struct Begun {
 #[derive(Debug)]
 struct Shared {
     plan: Arc<Plan>,
-    /// By input; `None` if the query reads whole records.
+    /// The columns to decode for each input; `None` if the query reads whole records.
     wanted: Vec<Option<Arc<Wanted>>>,
-    /// By input: the places of its columns.
+    /// For each input: the index of the decoded column for each of its slots.
     places: Vec<Vec<usize>>,
-    /// Sets of decoders that no thread is using. They have learned the layouts of the records.
+    /// A pool of idle decoder sets, which are reused because they have learned the record layouts.
     decoders: Mutex<Vec<Vec<Option<ColumnDecoder>>>>,
     /// The chunks that no thread has taken yet.
     tasks: Mutex<VecDeque<Task>>,
@@ -107,14 +108,14 @@ struct Shared {
 struct Task {
     pieces: Vec<Piece>,
     top_n_filter: Option<TopNFilter>,
-    /// With the most bytes that the pre-aggregate may have.
+    /// The start state and the size limit in bytes of the pre-aggregate, if one is wanted.
     pre_aggregate: Option<(PreAggregateStart, usize)>,
     now_ms: i64,
     result: SyncSender<Chunk>,
 }
 
 impl ReadAhead {
-    /// No piece is added once the chunks have `bytes_max`. With 0, there is one at a time.
+    /// `bytes_max` limits the memory of the queued chunks. With 0, one piece is read at a time.
     pub fn new(plan: &Arc<Plan>, top_n_filter: Option<TopNFilter>, bytes_max: usize) -> ReadAhead {
         let prefiltered = top_n_filter.and_then(|it| Some((it.wanted_columns(plan)?, it.wanted)));
         let wanted = Vec::from_iter((0..plan.inputs().len()).map(|input| match &prefiltered {
@@ -125,7 +126,7 @@ impl ReadAhead {
         let scale = prefiltered
             .as_ref()
             .map_or(1, |(_, rows)| rows / ROWS_PER_CHUNK);
-        // These estimates depend on how their input is divided.
+        // Never pre-aggregate `approx_top_k`: its estimates depend on how the input is split.
         let nodes = plan.tree.iter().flat_map(|tree| &tree.nodes);
         let mut functions = nodes.flat_map(|node| &node.functions);
         let is_divisible = !functions.any(|it| matches!(it, AggregateFunction::ApproxTopK { .. }));
@@ -147,7 +148,7 @@ impl ReadAhead {
             offsets: BTreeMap::new(),
             chunk_bytes: CHUNK_BYTES.get() * scale.clamp(1, 8),
             bytes_max,
-            // A pre-aggregate has only one sample for the warnings, so the first chunk gets none.
+            // Do not pre-aggregate the first chunk: that would leave only one sample for warnings.
             resting: if is_divisible && prefiltered.is_none() {
                 1
             } else {
@@ -160,7 +161,7 @@ impl ReadAhead {
         self.begun.is_empty()
     }
 
-    /// The memory of the chunks and their pre-aggregates. A large piece has its own reservation.
+    /// The memory of the chunks and their pre-aggregates. A large piece is reserved separately.
     pub fn bytes(&self) -> usize {
         let begun: usize = self.begun.iter().map(|it| it.bytes).sum();
         2 * (begun + self.open.1).min(self.bytes_max)
@@ -171,7 +172,7 @@ impl ReadAhead {
         self.begun.len() < chunks_max && self.bytes() < 2 * self.bytes_max
     }
 
-    /// Adds a piece to the next chunk. Returns true if that is full.
+    /// Adds a piece to the next chunk. Returns true if the chunk is then full.
     pub fn push(&mut self, mut piece: Piece) -> bool {
         let header = piece.records.header();
         let offset = self
@@ -189,7 +190,7 @@ impl ReadAhead {
         self.open.1 >= self.chunk_bytes
     }
 
-    /// Begins the work on the next chunk, unless it is empty.
+    /// Queues the next chunk for decoding, unless it is empty.
     pub fn begin(
         &mut self,
         combiner: &Combiner,
@@ -240,7 +241,7 @@ impl ReadAhead {
         }
     }
 
-    /// The first chunk, if any was begun.
+    /// Returns the oldest queued chunk, if any. Runs queued tasks while waiting for it.
     pub fn take(&mut self) -> Result<Option<Chunk>, String> {
         let Some(first) = self.begun.pop_front() else {
             return Ok(None);
@@ -265,7 +266,7 @@ impl ReadAhead {
         self.begun.clear();
     }
 
-    /// Returns false if combine has stopped before the end of the piece.
+    /// Passes a piece to the combiner. Returns false if it stopped before the end of the piece.
     pub fn fold(
         &self,
         piece: &Piece,
@@ -284,7 +285,7 @@ impl Shared {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// Returns false if no task is waiting.
+    /// Prepares the next queued chunk. Returns false if the queue is empty.
     fn run_next(&self) -> bool {
         let Some(mut task) = lock(&self.tasks).pop_front() else {
             return false;
@@ -301,7 +302,7 @@ impl Shared {
                 .for_each(|piece| piece.columns = None);
         }
         let pieces = task.pieces.into();
-        // The query may have ended meanwhile.
+        // Ignore a send error: the query may have ended in the meantime.
         drop(task.result.send(Chunk {
             pieces,
             pre_aggregate,
@@ -332,7 +333,8 @@ impl Shared {
         lock(&self.decoders).push(decoders);
     }
 
-    /// `None` if the query is to fold the pieces itself, and to report any error in them.
+    /// Pre-aggregates a chunk. `None` if that fails or saves no work. The query's thread then
+    /// aggregates the pieces itself, and reports any error in them.
     fn pre_aggregate(
         &self,
         (start, bytes_max): (PreAggregateStart, usize),

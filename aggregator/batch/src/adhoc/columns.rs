@@ -1,10 +1,10 @@
-//! The types and the spelling of a query's columns, as far as its statement says.
+//! The declared types of a query's columns, and the formatting of timestamps in its time zone.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use streamgauge_common::declared::DeclaredType;
 
-/// The type that the statement gives to a column. Undeclared fields have that of their values.
+/// A column's type according to the statement. Undeclared fields take the type of their values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SqlType {
     Boolean,
@@ -32,13 +32,13 @@ impl SqlType {
     }
 }
 
-/// The JSON of a timestamp such as `"2026-03-02T10:01:00.000Z"`, with the offset of a zone.
+/// Rewrites a JSON timestamp such as `"2026-03-02T10:01:00.000Z"` with the offset of `zone`.
 pub(super) fn in_zone(json: &str, zone: &TimeZone) -> Option<String> {
     const LENGTH: usize = "\"2026-03-02T10:01:00.000Z\"".len();
     let text = json.strip_prefix('"')?.strip_suffix('"')?;
     let is_computed = json.len() == LENGTH && text.ends_with('Z');
     let time: Timestamp = is_computed.then(|| text.parse().ok())??;
-    // The mean solar times of the 19th century have seconds in their offsets.
+    // Leave it in UTC if the offset has seconds, as 19th-century local mean times do.
     let offset = Some(zone.to_offset(time)).filter(|it| it.seconds() % 60 == 0)?;
     Some(format!("\"{:.3}\"", time.display_with_offset(offset)))
 }

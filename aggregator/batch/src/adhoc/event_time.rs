@@ -1,7 +1,7 @@
-//! Proposes the field with the time of the event itself.
+//! Proposes which field of the sample records holds the event time.
 //!
-//! Each field whose example is a time gets a penalty, and the lowest wins. The name decides most of
-//! it. A constant, a rare field, a nested one and a date without a time add to it.
+//! Each field whose example is a time gets a penalty, and the lowest wins. Most of the penalty
+//! comes from the name. Constant, rare, nested and date-only fields get an extra penalty.
 
 use serde_json::Value;
 use streamgauge_common::timestamp::{PLAUSIBLE_MS, TimeReading};
@@ -11,23 +11,23 @@ use streamgauge_diagnostics::SampleField;
 use super::table::{has_word, words_of};
 use super::{TimeField, time_pattern};
 
-/// Each unit with its milliseconds.
+/// The units of epoch timestamps, each with its length in milliseconds.
 const UNITS: [(&str, f64); 4] = [("s", 1e3), ("ms", 1.0), ("us", 1e-3), ("ns", 1e-6)];
 
-/// Words that only describe the spelling of a time.
+/// Words in field names that only describe a time's unit or format.
 const SPELLINGS: &str = "s ms us ns sec secs seconds milli millis micro micros nano nanos usec \
                          unix epoch utc iso iso8601 local";
-/// The names, without those words and without separators, that mean nothing but the event's time.
+/// Field names that clearly mean the event time, after removing `SPELLINGS` and separators.
 const EXACT: &str = "time timestamp ts t date datetime eventtime eventtimestamp eventts";
-/// Words that make a number a time. Many ids lie in the range of epoch numbers too.
+/// Name words that mark a number as a time. Its range is not enough, since many ids lie in it too.
 const TIME_WORDS: &str = "ts t at date when created updated occurred start end epoch";
-/// Words for numbers that are no points in time.
+/// Name words that mark a number as a duration rather than a timestamp.
 const DURATIONS: &str = "uptime duration elapsed monotonic timeout lifetime";
 
 const EXACT_NAME: u32 = 0;
 const TIME_NAME: u32 = 20;
 const OTHER_NAME: u32 = 30;
-/// The beginnings of words that say which time a field has. The first match counts.
+/// Penalties for word prefixes that indicate what a time field means. The first match applies.
 const MEANINGS: [(u32, &str); 4] = [
     (
         60,
@@ -41,16 +41,17 @@ const MEANINGS: [(u32, &str); 4] = [
     (10, "event creat occur"),
 ];
 
-/// The points of one export share their `time`, which must still beat `start_time`.
+/// A reduced penalty: all points of one export share their `time`, which must beat `start_time`.
 const CONSTANT_WITH_EXACT_NAME: u32 = 35;
 const CONSTANT: u32 = 100;
 const IN_A_LIST: u32 = 37;
 const EACH_LEVEL: u32 = 6;
 const ONLY_A_DATE: u32 = 25;
-/// For a field that no record has, and in proportion for one that some lack.
+/// The penalty for a field that all records lack. It is scaled by the fraction that lack it.
 const ABSENT: usize = 200;
 
-/// Also returns what a job needs besides the field's name. `fields` are those of the `records`.
+/// Picks the event time field among the `fields` of `records`. Also returns a note on any further
+/// settings that a job needs to read it.
 pub(super) fn propose(
     fields: &[SampleField],
     records: &[Value],
@@ -112,7 +113,7 @@ pub(super) fn propose(
     Some((TimeField { field, unit }, note))
 }
 
-/// The patterns of a field whose texts are no times without one.
+/// The date-time patterns that fit a field's strings. Empty if they parse as times without one.
 fn patterns(field: &SampleField, records: &[Value]) -> Vec<String> {
     if !text_of(field).first().is_some_and(u8::is_ascii_digit) {
         return Vec::new();
@@ -134,7 +135,7 @@ fn patterns(field: &SampleField, records: &[Value]) -> Vec<String> {
     }
 }
 
-/// `None` if the field is no time after all.
+/// The field's penalty as the event time. `None` for a number whose name does not suggest a time.
 fn penalty(field: &SampleField, is_number: bool, records: usize) -> Option<u32> {
     let path = field.names().join(".");
     let (parents, name) = path.rsplit_once('.').unwrap_or(("", &path));
@@ -160,7 +161,7 @@ fn penalty(field: &SampleField, is_number: bool, records: usize) -> Option<u32> 
         (true, EXACT_NAME) => CONSTANT_WITH_EXACT_NAME,
         (true, _) => CONSTANT,
     };
-    // Debezium has the time of the change in `source`, and that of its own reading above it.
+    // Prefer Debezium's `source.ts_ms`, the change time, to the outer `ts_ms`, the capture time.
     let levels = match (parents, name) {
         ("source" | "payload.source", "ts_ms") => 0,
         _ => field.names().len() as u32,
@@ -207,7 +208,7 @@ fn is_date(field: &SampleField) -> bool {
     )
 }
 
-/// W3C logs and many exports have the time of day beside the date.
+/// True for a time-of-day field, which W3C logs and many exports keep separate from the date.
 fn is_time_of_day(field: &SampleField) -> bool {
     matches!(field.names(), [name] if has_word(name, "time") && !has_word(name, DURATIONS))
         && matches!(text_of(field), [_, _, b':', _, _, ..])

@@ -9,26 +9,26 @@ use super::{Row, event_time};
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Fields {
-    /// In the order of their paths.
+    /// The fields, sorted by path.
     pub fields: Vec<Field>,
     pub time: Option<TimeField>,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Field {
-    /// As SQL spells it.
+    /// The field's path in SQL syntax.
     pub path: String,
     pub types: Vec<&'static str>,
-    /// The number of records that have it.
+    /// The number of records that have the field.
     pub count: usize,
-    /// A value as JSON. Long texts are cut, and objects and lists are only indicated.
+    /// An example value as JSON. Long strings are truncated, and objects and lists are elided.
     pub example: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct TimeField {
     pub field: String,
-    /// `None` for a text.
+    /// The unit of a numeric timestamp. `None` for a string.
     pub unit: Option<&'static str>,
 }
 
@@ -37,7 +37,7 @@ impl Fields {
         Fields::with_note(rows).0
     }
 
-    /// Also returns what else a job needs to read the event time.
+    /// Like [`Fields::of`], plus a note on further settings that a job needs for the event time.
     pub fn with_note(rows: &[Row]) -> (Fields, Option<String>) {
         let parsed = rows
             .iter()

@@ -6,7 +6,7 @@ use streamgauge_stream::merge::Merger;
 use super::rows::{ROW_BYTES, Row, Rows};
 use super::scan::Scan;
 
-/// For a fetch, the rows between combine and merge, and the results of one step.
+/// The base reservation: for a fetch, the rows between combine and merge, and one step's results.
 const BASE_BYTES: usize = 12 << 20;
 /// The reservation changes in steps of this size.
 const STEP_BYTES: usize = 1 << 20;
@@ -16,7 +16,7 @@ pub(super) struct Memory {
     reservation: Reservation,
     pub keeps_rows: bool,
     kept_bytes: usize,
-    /// The first time that memory was lacking.
+    /// The first memory shortage that the query encountered.
     pub shortage: Option<Shortage>,
 }
 
@@ -34,7 +34,7 @@ impl Memory {
         self.reservation.bytes()
     }
 
-    /// Fits the reservation to the query. Returns false if the query must end.
+    /// Resizes the reservation to the query's memory use. Returns false if the query must end.
     pub fn offset_ranges(
         &mut self,
         scan: &Scan,
@@ -42,8 +42,8 @@ impl Memory {
         rows: &Rows,
         buffer_bytes: usize,
     ) -> bool {
-        // The size of state is an estimate, and tables grow in leaps. Rows are copied once more,
-        // to be sorted or into a response. No snapshot needs a reserve.
+        // Add half to the state size, which is an estimate and grows in jumps. Count rows twice, as
+        // they are copied for sorting or the response. Queries need no snapshot reserve.
         let state_bytes = (merger.memory_bytes() - merger.operator.reserved_bytes()) / 2 * 3;
         let bytes = BASE_BYTES + scan.bytes() + state_bytes + 2 * (rows.bytes() + self.kept_bytes);
         let bytes = (bytes + buffer_bytes).next_multiple_of(STEP_BYTES);
@@ -51,7 +51,7 @@ impl Memory {
             return true;
         }
         let in_all = bytes + scan.reserved_bytes();
-        // A query leaves a third of the budget to producers and links.
+        // Limit a query to two thirds of the budget, to leave room for producers and links.
         let resized = match bytes > BUDGET.limit() / 3 * 2 {
             false if in_all <= BUDGET.reservation_bytes_max() => self.reservation.try_resize(bytes),
             _ => Err(BUDGET.too_large(in_all)),
@@ -60,7 +60,8 @@ impl Memory {
         resized.is_ok()
     }
 
-    /// Notes that a batch could not be opened. It is no use to retry if the query is in its way.
+    /// Records a shortage from opening a batch. It becomes permanent if the batch cannot fit beside
+    /// the query's own reservation, since a retry would fail too.
     pub fn lacks(&mut self, shortage: Shortage) {
         let in_all = match shortage {
             Shortage::Busy { bytes, .. } => bytes + self.reservation.bytes(),

@@ -1,10 +1,10 @@
-//! Ad hoc queries: an SQL statement over the records that topics have now.
+//! Ad hoc queries: an SQL statement over the current records of topics.
 //!
-//! There is no second engine. An [`AdHoc`] statement is lowered to the plan of a job, and a
-//! [`Run`] feeds that job's combine and merge itself. `scan` orders the batches that the caller
-//! fetches, `ahead` decodes them on several threads, and `top_n_filter` drops the losers of a
-//! top-N. `spill` moves state to disk, and `rows` turns the job's results into the rows of the
-//! query.
+//! Queries use the same engine as jobs. An [`AdHoc`] statement is lowered to the plan of a job, and
+//! a [`Run`] drives that job's combine and merge directly. `scan` orders the batches that the
+//! caller fetches, `ahead` decodes them on several threads, and `top_n_filter` drops rows that
+//! cannot be in a top-N. `spill` moves state to disk, and `rows` turns the job's results into the
+//! rows of the query.
 
 mod ahead;
 mod columns;
@@ -54,27 +54,27 @@ pub use streamgauge_logical_plan::logical::ONE_ROW_TOPIC;
 pub use streamgauge_sql::{Environment, FileTables, Inspection, Samples, ScanBounds, with_tumble};
 pub use streamgauge_stream::state::sst::external_sort::SpillStore;
 
-/// The name of the statement in errors.
+/// The file name that errors show for the statement.
 pub const FILE: &str = "sql";
-/// The derived topic of a query that is not saved. It is never created.
+/// The placeholder name of an unsaved query's output topic. The topic is never created.
 const TOPIC: &str = "streamgauge-query";
 const INDENT: usize = 2;
 
-/// A statement that has been read.
+/// A parsed ad hoc SQL statement.
 #[derive(Clone, Debug)]
 pub struct AdHoc(Arc<AdHocStatement>, Lists);
 
 /// The topics whose records are lists of rows.
 type Lists = Vec<String>;
 
-/// The fields of a declaration beside its statement.
+/// The fields of a query's job declaration other than its SQL statement.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     /// The derived topic, if the statement is to be saved as a job.
     pub job: Option<String>,
-    /// The first source and then others, each with the YAML of its `format`.
+    /// Each source topic with the YAML of its `format`. The first is `from`, the rest are joined.
     pub formats: Vec<(String, String)>,
-    /// Those of them whose keys have that format too.
+    /// The topics in `formats` whose keys have the same format as their values.
     pub decoded_keys: Vec<String>,
     pub max_out_of_orderness: Option<&'static str>,
     pub job_sources: JobSources,
@@ -85,12 +85,12 @@ pub struct Settings {
 pub struct JobSources(pub(crate) Vec<Source>);
 
 impl AdHoc {
-    /// Reads a query that ends, to be run with [`Watermarks::Held`]. It has no current time.
+    /// Parses a bounded query, to be run with [`Watermarks::Held`]. No current time is available.
     pub fn parse(sql: &str) -> Result<AdHoc, Diagnostic> {
         AdHoc::parse_in(sql, &Environment::timeless(true))
     }
 
-    /// Reads a query with a current time or a time zone.
+    /// Parses a query in an environment, which may supply a current time or a time zone.
     pub fn parse_in(sql: &str, environment: &Environment) -> Result<AdHoc, Diagnostic> {
         let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let read = |environment: &Environment| {
@@ -115,35 +115,36 @@ impl AdHoc {
             .unwrap_or(statement))
     }
 
-    /// The topics without a schema whose fields decide which table an unqualified name belongs to.
+    /// The schemaless topics whose fields must be sampled to resolve unqualified names to tables.
     pub fn topics_to_sample(&self) -> Vec<String> {
         self.0.topics_to_sample.iter().cloned().collect()
     }
 
-    /// The same query, with a table before each name that only one table has, by these top-level
-    /// fields of each topic in their order. A job that it is saved as has those tables in its text.
+    /// Resolves the query again, given each topic's top-level fields in order. A name that only one
+    /// table has is qualified with that table, also in the text of a job saved from the query.
     pub fn with_fields(&self, fields: &BTreeMap<String, Vec<String>>) -> Result<AdHoc, Diagnostic> {
         self.with_samples(&Samples::of_names(fields))
     }
 
-    /// Like [`AdHoc::with_fields`], with the kinds of their values.
+    /// Like [`AdHoc::with_fields`], but also uses the types of the sampled values.
     pub fn with_samples(&self, samples: &Samples) -> Result<AdHoc, Diagnostic> {
         let read = self.0.with_fields(samples, FILE)?;
         Ok(AdHoc(Arc::new(read), self.1.clone()))
     }
 
-    /// The topic and the name of each field that [`AdHoc::with_fields`] has not found, and has
-    /// therefore taken for an alias, or for a field in another letter case.
+    /// The topic and the name of each field that [`AdHoc::with_fields`] did not find, and resolved
+    /// instead to an alias or to a field in another letter case.
     pub fn substituted_fields(&self) -> Vec<(String, String)> {
         self.0.substituted.iter().cloned().collect()
     }
 
-    /// Makes a row of each element of a topic's records. [`Settings::formats`] must have the topic.
+    /// Reads each list element of a topic's records as a row. The topic must be in
+    /// [`Settings::formats`].
     pub fn unnest(&mut self, topic: &str) {
         self.1.push(topic.to_owned());
     }
 
-    /// Errors have their places in the statement as it was written.
+    /// Builds the query's job declaration. Error positions refer to the statement as written.
     pub fn declaration(&self, settings: &Settings) -> Result<Declaration, Vec<Diagnostic>> {
         let (sql, mut text) = (&self.0.job_sql, self.header(settings));
         let lines_before = text.lines().count();
@@ -163,7 +164,7 @@ impl AdHoc {
             };
             return Arc::new(AdHocDeclarer(job)).declare(&StoredJob::new(&text));
         }
-        // A saved job is its text, so that text is what must be checked.
+        // A saved job is stored as this text, so validate it by parsing the text itself.
         let locate = |mut error: Diagnostic| {
             (error.line, error.column) = match error.line.checked_sub(lines_before) {
                 Some(line @ 1..) => {
@@ -184,7 +185,7 @@ impl AdHoc {
         topic.map_or(TOPIC, String::as_str)
     }
 
-    /// The declaration of a saved job, up to the statement.
+    /// The YAML of a saved job's declaration that precedes the SQL statement.
     fn header(&self, settings: &Settings) -> String {
         let mut lines = vec![format!("topic: {}", scalar(self.topic(settings)))];
         let sources = settings.formats.iter();
@@ -207,9 +208,9 @@ impl AdHoc {
         lines.join("\n") + "\nsql: |\n"
     }
 
-    /// The records that the statement needs of the sources of its plan.
+    /// The bounds on the source records that the statement needs to scan.
     pub fn bounds(&self, plan: &Plan) -> ScanBounds {
-        // Any record may replace one within the bounds.
+        // Scan all of a changelog, since any record may replace one that is within the bounds.
         let is_changelog = |topic: &&str| plan.latest.is_some() || plan.reads_as_changelog(topic);
         match plan.source_topics().as_slice() {
             [topic] if !is_changelog(topic) => self.0.bounds.clone(),
@@ -222,17 +223,17 @@ impl AdHoc {
         crate::explain::explain_query(&self.0, declaration, plan)
     }
 
-    /// True if the statement comes with declarations of its own.
+    /// True if the text is a script of several statements.
     pub fn is_script(&self) -> bool {
         self.0.is_script
     }
 
-    /// The condition on the current time that the statement has lost, in [`Environment::job`].
+    /// The filter on the current time that [`Environment::job`] removed from the statement, if any.
     pub fn dropped_filter(&self) -> Option<&str> {
         self.0.dropped_filter.as_deref()
     }
 
-    /// The columns whose types follow from declarations.
+    /// The name and the type of each column whose type follows from declarations.
     pub fn column_types(&self) -> Vec<(String, SqlType)> {
         let types = self.0.column_types().into_iter();
         types
@@ -244,15 +245,15 @@ impl AdHoc {
         self.0.time_zone.is_some()
     }
 
-    /// The clauses that a job cannot have, such as `LIMIT`.
+    /// The clauses, such as `LIMIT`, that are dropped when the query is saved as a job.
     pub fn dropped_clauses(&self) -> Option<&'static str> {
         self.0.dropped
     }
 }
 
-/// Fails if the records contradict the plan: a subquery's topics lack an unqualified name, an
-/// aggregate reads a window bound that is no field, readings have two times, or an ORDER BY that
-/// takes only a time has found none in most records of its topic.
+/// Fails if the observed records contradict the plan: a subquery's topics lack an unqualified name,
+/// an aggregate reads a window bound that is not a field, counter readings have two timestamps, or
+/// an ORDER BY that requires a time found none in most records of its topic.
 fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String> {
     let observed = &counters.observed;
     if let Some(warning) =
@@ -268,7 +269,8 @@ fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String>
     if let Some(error) = misused_bound(plan, &counters.observed).filter(|_| has_records) {
         return Err(error);
     }
-    // Records that WHERE leaves out do not count. Those of a changelog have the plain reason.
+    // Exclude the plain `time:` errors, which come from records that WHERE rejects or from a
+    // changelog.
     let left_out = unreadable_in(counters).filter(|it| it.0.starts_with("time:"));
     let left_out: u64 = left_out.map(|(_, records)| records.count).sum();
     let scans = plan.tree.iter().flat_map(|tree| &tree.scans);
@@ -288,7 +290,7 @@ fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String>
     Ok(())
 }
 
-/// A text in YAML, with quotes unless it is a simple word.
+/// Formats a string as a YAML scalar, quoted unless it is a simple word.
 fn scalar(text: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     let is_word = text.starts_with(char::is_alphanumeric) && text.chars().all(is_plain);

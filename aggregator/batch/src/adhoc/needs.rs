@@ -1,4 +1,4 @@
-//! Finds how little of its only table a statement needs, before that table is read from a file.
+//! Projection and limit pushdown for a statement whose only table is read from a file.
 
 use streamgauge_formats::decode::PathStep;
 use streamgauge_logical_plan::expression::Node;
@@ -7,18 +7,19 @@ use streamgauge_physical_plan::tree::{Elements, Kind, Tree};
 
 use super::{AdHoc, Settings};
 
-/// The default needs everything.
+/// The fields and records that a statement needs. The default is all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// The top-level fields that the statement reads, as it spells them. `None` if its rows may
-    /// depend on others, or on the timestamps of the records.
+    /// The top-level fields that the statement reads, as written in it. `None` if the result may
+    /// depend on other fields, or on the timestamps of the records.
     pub fields: Option<Vec<String>>,
-    /// Set if only so many of the first records count.
+    /// Set if the statement needs only this many records from the start.
     pub records: Option<usize>,
 }
 
 impl AdHoc {
-    /// The caller must rule out that the statement names metadata, such as `_timestamp`.
+    /// The fields and records that the statement needs. The caller must ensure that it does not
+    /// refer to metadata, such as `_timestamp`.
     pub fn needs(&self) -> Needs {
         let declaration = self.declaration(&Settings::default()).ok();
         let plan = declaration.and_then(|it| Plan::compile(&it).ok());
@@ -57,7 +58,8 @@ fn is_timeless(tree: &Tree) -> bool {
     })
 }
 
-/// True if each record gives one row. An expression might fail, and drop its record.
+/// True if each record yields exactly one row: there are no filters, and no expressions, which
+/// could fail and drop their record.
 fn copies_records(tree: &Tree) -> bool {
     let is_field = |node: &Node| match node {
         Node::Nested(inner) => matches!(**inner, Node::Field { .. }),

@@ -1,4 +1,4 @@
-//! Supplies the record from which a query computes the rows that come from no topic.
+//! Supplies the dummy record from which a query computes rows that come from no topic.
 
 use streamgauge_logical_plan::logical::ONE_ROW_TOPIC;
 use streamgauge_physical_plan::events::source_id;
@@ -7,7 +7,7 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 
 use super::scan::{PartitionScan, Scan};
 
-/// The sources of a plan that stand for that record.
+/// The ids of the plan's sources that read the dummy record.
 #[derive(Debug)]
 pub(super) struct OneRow(pub Vec<i32>);
 
@@ -18,7 +18,7 @@ impl OneRow {
         OneRow(own.map(|(input, _)| source_id(input, 0)).collect())
     }
 
-    /// Gives each of them a partition, in place of any that the caller has named.
+    /// Adds a one-record partition for each of these sources, replacing any from the caller.
     pub fn add_partitions(&self, partitions: &mut Vec<PartitionScan>) {
         partitions.retain(|partition| !self.0.contains(&partition.source));
         partitions.extend(self.0.iter().map(|source| PartitionScan {
@@ -29,7 +29,8 @@ impl OneRow {
         }));
     }
 
-    /// The record is older than any other, so a joined row has the position of its real record.
+    /// Pushes the dummy record to each source. It is older than any other record, so a joined row
+    /// gets the position of its real record.
     pub fn push_records(&self, scan: &mut Scan) {
         for source in &self.0 {
             let mut batch = BatchBuilder::new();

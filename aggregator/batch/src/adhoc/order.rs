@@ -1,4 +1,4 @@
-//! The order of ORDER BY. It compares values as their JSON in a result reads.
+//! The sort order of ORDER BY. Values are compared as they appear in a result's JSON.
 
 use std::cmp::Ordering;
 
@@ -10,12 +10,12 @@ use streamgauge_logical_plan::expression::value_of;
 use streamgauge_physical_plan::plan::Plan;
 use streamgauge_sql::OrderKey;
 
-/// A sort value. A time comes with the nanoseconds after its millisecond.
+/// A sort value, and for a timestamp, its nanoseconds beyond the millisecond.
 pub(super) type Key<'v> = (Value<'v>, u32);
 /// The sort values of a row, one for each [`OrderKey`].
 pub(super) type Keys<'v> = SmallVec<Key<'v>, 1>;
 
-/// The keys with what the plan says about their types.
+/// Copies the sort keys, and sets `is_declared_text` from the types in the plan.
 pub(super) fn with_types(order: &[OrderKey], plan: &Plan) -> Vec<OrderKey> {
     let logical = plan.tree.iter().flat_map(|it| &it.logical);
     let is_declared =
@@ -27,8 +27,8 @@ pub(super) fn with_types(order: &[OrderKey], plan: &Plan) -> Vec<OrderKey> {
     order
 }
 
-/// `time` is the value's [`Value::exact_instant`]. As in a job's top-N, a text that spells a time
-/// or a number is sorted as that.
+/// Converts a value to its sort key. `time` is the value's [`Value::exact_instant`]. As in a job's
+/// top-N, a string that contains a time or a number is sorted as that time or number.
 #[inline]
 pub(super) fn key_of<'v>(key: &OrderKey, value: Value<'v>, time: Option<(i64, u32)>) -> Key<'v> {
     match time {
@@ -78,17 +78,17 @@ pub(super) fn compare(order: &[OrderKey], one: &[Key<'_>], other: &[Key<'_>]) ->
     Ordering::Equal
 }
 
-/// The positions of rows in their order. Equal rows keep theirs.
+/// The indexes of the rows in sorted order. The sort is stable.
 pub(super) fn sorted_positions<'k>(
     order: &[OrderKey],
     count: usize,
     keys: impl Fn(usize) -> &'k [Key<'k>],
 ) -> Vec<usize> {
-    // The first two keys are sorted as numbers, as far as they are all integers or all times.
+    // Fast path: compare the first two keys as integers if they are all integers or all times.
     let number = |row: usize, at: usize| {
         let number = match (keys(0).get(at)?, keys(row).get(at)?) {
             ((Value::Int(_), _), (Value::Int(it), _)) => *it,
-            // Nanoseconds would have to come before the second key.
+            // Give up if there are nanoseconds, which would have to sort before the second key.
             ((Value::Timestamp(_), _), (Value::Timestamp(it), nanos)) => {
                 (at > 0 || order.len() == 1 || *nanos == 0).then_some(*it)?
             }
@@ -106,13 +106,13 @@ pub(super) fn sorted_positions<'k>(
     sorting::sorted_positions(count, prefix, by_keys)
 }
 
-/// The value that its JSON reads as. A double becomes its shortest decimal.
+/// The value after a round trip through JSON. A double becomes its shortest decimal.
 #[cold]
 pub(super) fn as_written(value: &Value<'_>) -> Value<'static> {
     value_of(&value.to_json()).into_owned()
 }
 
-/// True if the place of a row depends on the [`Kinds`] of the others.
+/// True if a row's sort position depends on the [`Kinds`] of the other rows' keys.
 #[inline]
 pub(super) fn is_ambiguous(keys: &[Key<'_>]) -> bool {
     keys.iter().any(|(value, _)| {
@@ -121,7 +121,7 @@ pub(super) fn is_ambiguous(keys: &[Key<'_>]) -> bool {
     })
 }
 
-/// The kinds of values that one key has among the rows.
+/// The kinds of values that one sort key has across all rows.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Kinds {
     has_numbers: bool,
@@ -134,8 +134,8 @@ impl Kinds {
         self.has_times |= matches!(value, Value::Timestamp(_));
     }
 
-    /// JSON has NaN and the infinities as strings, which are numbers among numbers. Likewise,
-    /// `infinity` is the last time among times.
+    /// Converts a key for NaN or an infinity, which JSON has as a string, to a double if other rows
+    /// have numbers. If they have times, `infinity` becomes the latest time.
     pub fn resolve(self, key: &mut Key<'_>) {
         if let Some(number) = non_finite(&key.0).filter(|_| self.has_numbers) {
             key.0 = Value::Double(number);
@@ -145,7 +145,7 @@ impl Kinds {
     }
 }
 
-/// The double that results spell as this string.
+/// Parses the strings that results use for NaN and the infinities.
 fn non_finite(value: &Value<'_>) -> Option<f64> {
     match value {
         Value::String(text) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => {

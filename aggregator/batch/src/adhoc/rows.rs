@@ -1,5 +1,5 @@
-//! Turns the results of a job into the rows of a query: applies upserts, selects the columns, sorts
-//! and cuts.
+//! Turns the results of a job into the rows of a query: applies upserts, selects the columns,
+//! sorts, and applies OFFSET and LIMIT.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -31,13 +31,13 @@ use super::top_n_filter::TopNFilter;
 /// While a query follows its topics, this column marks a row that is no longer in the result.
 pub const DELETED: &str = "_deleted";
 const WINDOW_BOUNDS: [&str; 2] = ["window_start", "window_end"];
-/// The memory of a row beside its text.
+/// The memory overhead of a row, excluding its text.
 pub(super) const ROW_BYTES: usize = 128;
 
 /// A row of a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// An object on one line, with the columns in their order.
+    /// The row as a single-line JSON object, with the columns in order.
     pub json: String,
     /// The start of the row's window, even if it is not selected.
     pub window_start_ms: Option<i64>,
@@ -51,49 +51,49 @@ impl Row {
     }
 }
 
-/// The sort keys of a result, and its JSON object. Only the results that are taken become rows.
+/// The sort keys of a result, and its JSON object. It becomes a `Row` only if it is returned.
 type Sorted = (Keys<'static>, Box<str>);
 
 #[derive(Debug)]
 pub(super) struct Rows {
     pub columns: Option<Vec<String>>,
-    /// The plan, if its results are in the format of its source.
+    /// The plan, if its results are still in the source's format and must be decoded.
     undecoded: Option<Arc<Plan>>,
     hidden: Vec<String>,
     /// The zone in which timestamps are written, unless it is UTC.
     zone: Option<TimeZone>,
     order: Vec<OrderKey>,
-    /// For each key of `order`, whether a row has its column. `None` before the first row.
+    /// For each key of `order`, whether any row has its column. `None` before the first row.
     found_keys: Vec<Cell<Option<bool>>>,
     /// For each key of `order`, examples of its values.
     key_values: Vec<RefCell<SortedValues>>,
     has_windows: bool,
-    /// The rows that are still to be skipped, and to be returned after those.
+    /// The remaining OFFSET and LIMIT.
     offset: usize,
     limit: usize,
     /// The latest value of each key, if results replace each other. `None` is a deletion.
     upserts: Option<IndexMap<(Bytes, i64), Option<Bytes>, RandomState>>,
-    /// True if a key names a row only together with the timestamp.
+    /// True if a row is identified by its key together with its timestamp.
     has_timed_keys: bool,
     appended: Vec<Sorted>,
-    /// True if the results are those of groups, and each comes once, at the end.
+    /// True if the results are aggregates of groups, each emitted once, at the end of the input.
     is_deferred: bool,
-    /// The keys of the last wanted result, as of the last sort that had one.
+    /// The sort keys of the last row within the limit, from the latest sort that had that many.
     cutoff: Option<Keys<'static>>,
-    /// Takes the sorted results that exceed the memory, unless there is a limit.
+    /// The external sort for results that do not fit in memory. Unused if there is a limit.
     pub external: Option<ExternalSort<Sorted>>,
-    /// For each key of `order`, the kinds of its values there.
+    /// For each key of `order`, the kinds of its values in the spilled rows.
     external_kinds: Vec<Kinds>,
-    /// True once `appended` is filled from there, in the final order.
+    /// True once `appended` is being filled from `external`, in the final order.
     is_merging: bool,
-    /// The rows that were taken last, if there is ORDER BY. `None` before the first time.
+    /// The rows that `take` last returned, if there is ORDER BY. `None` before the first call.
     taken: Option<Vec<Row>>,
     has_changed: bool,
     bytes: usize,
 }
 
 impl Rows {
-    /// `is_held` says that the watermark advances only at the end.
+    /// `is_held` is true if the watermark advances only at the end of the input.
     pub fn new(
         statement: &AdHocStatement,
         plan: &Arc<Plan>,
@@ -136,17 +136,17 @@ impl Rows {
         }
     }
 
-    /// True if each result is a final row as soon as it comes.
+    /// True if each result is a final row as soon as it arrives.
     pub fn is_streaming(&self) -> bool {
         self.upserts.is_none() && (self.order.is_empty() || self.is_merging)
     }
 
-    /// True if rows become known while records are read.
+    /// True if rows can be returned while records are still being read.
     pub fn come_early(&self) -> bool {
         self.is_streaming() && !self.is_deferred
     }
 
-    /// `None` unless the rows are a top-N of results that never change.
+    /// The filter for early top-N pruning. `None` unless the query is a top-N without upserts.
     pub fn top_n_filter(&self) -> Option<TopNFilter> {
         let is_top = self.is_sorted() && (1..usize::MAX).contains(&self.limit);
         (is_top && !self.has_upserts()).then(|| TopNFilter {
@@ -161,7 +161,7 @@ impl Rows {
         })
     }
 
-    /// The first key of the last wanted row, if the rows that were taken at the end reach that far.
+    /// The first sort key of the last row within the limit, if the final result reached the limit.
     pub fn last_key(&self) -> Option<&Value<'static>> {
         Some(&self.cutoff.as_ref()?.first()?.0)
     }
@@ -177,7 +177,7 @@ impl Rows {
             .map(|(key, _)| key.column.as_str())
     }
 
-    /// The warnings about keys of ORDER BY whose texts spell numbers or times.
+    /// Warnings about ORDER BY keys whose strings contain numbers or times.
     pub fn order_warnings(&self, plan: &Plan) -> Vec<Warning> {
         let keys = self.order.iter().zip(&self.key_values);
         let warnings = keys.filter_map(|(key, values)| {
@@ -188,7 +188,7 @@ impl Rows {
         warnings.collect()
     }
 
-    /// True if LIMIT or OFFSET would count the changes of rows.
+    /// True if LIMIT or OFFSET would apply to row updates rather than to rows.
     pub fn cuts_changes(&self) -> bool {
         self.has_upserts() && !self.is_sorted() && (self.limit < usize::MAX || self.offset > 0)
     }
@@ -217,7 +217,7 @@ impl Rows {
             let value = result.value.into_iter();
             return value.for_each(|it| self.append(&it, result.timestamp));
         };
-        // A copy, since a result shares its memory with the others of its batch.
+        // Copy the bytes, so that the result does not keep its whole batch in memory.
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         let time = if self.has_timed_keys {
             result.timestamp
@@ -267,7 +267,7 @@ impl Rows {
         waits && self.external.as_ref().is_some_and(|it| !it.is_full())
     }
 
-    /// Moves the results that wait for their sort to disk.
+    /// Sorts the buffered results and writes them to disk as one run.
     pub fn spill(&mut self) -> Result<(), String> {
         let mut rows = std::mem::take(&mut self.appended);
         (self.external_kinds, self.bytes) = (self.sort(&mut rows), 0);
@@ -277,7 +277,8 @@ impl Rows {
             .map_or(Ok(()), |it| it.add_run(items))
     }
 
-    /// After the last result: reads about `bytes` of spilled ones. Returns true if more may follow.
+    /// Reads about `bytes` of spilled results back, in order. Call it only after the last result.
+    /// Returns true if more may follow.
     pub fn read_spilled(&mut self, bytes: usize) -> Result<bool, String> {
         if !self.is_merging && self.external.as_ref().is_some_and(ExternalSort::has_runs) {
             self.spill()?;
@@ -304,7 +305,7 @@ impl Rows {
         Ok(true)
     }
 
-    /// Now and then drops the rows that sort after the limit. Returns true if it did.
+    /// Sorts and truncates `rows` once it has over twice the wanted number. Returns true if it did.
     fn keep_first(&self, rows: &mut Vec<Sorted>) -> bool {
         let is_due = rows.len() / 2 > self.wanted();
         if is_due {
@@ -313,14 +314,14 @@ impl Rows {
         is_due
     }
 
-    /// Returns the kinds of values that each key has.
+    /// Sorts `rows` and drops those beyond the limit. Returns the kinds of each key's values.
     fn sort(&self, rows: &mut Vec<Sorted>) -> Vec<Kinds> {
         let (positions, kinds) = self.wanted_positions(rows);
         *rows = permuted(std::mem::take(rows), positions.into_iter());
         kinds
     }
 
-    /// The positions of the rows up to the limit, in their order.
+    /// The indexes of the rows up to the limit in sorted order, and the kinds of each key's values.
     fn wanted_positions(&self, rows: &mut [Sorted]) -> (Vec<usize>, Vec<Kinds>) {
         let mut kinds = self.external_kinds.clone();
         let mut has_ambiguous = false;
@@ -372,7 +373,8 @@ impl Rows {
         }
     }
 
-    /// Like [`Rows::take`], without the copies that a later call would need.
+    /// Like [`Rows::take`] for the final call with ORDER BY, which need not keep copies of the
+    /// rows.
     fn drain_sorted(&mut self) -> Vec<Row> {
         let mut rows = std::mem::take(&mut self.appended);
         let upserts = self.upserts.as_mut().map(std::mem::take);
@@ -390,7 +392,7 @@ impl Rows {
             .last()
             .filter(|_| positions.len() == self.wanted());
         self.cutoff = last.map(|at| rows[*at].0.clone());
-        // The texts are read in the order in which they lie in memory.
+        // Convert the rows before permuting them, so that memory is read sequentially.
         let rows = Vec::from_iter(rows.into_iter().map(|(_, text)| self.row(text)));
         permuted(rows, positions.into_iter().skip(self.offset))
     }
@@ -418,7 +420,7 @@ impl Rows {
     /// A result as a JSON object.
     fn text<'v>(&self, value: &'v [u8], timestamp: Option<i64>) -> Cow<'v, str> {
         let plan = self.undecoded.as_ref();
-        // `row` repairs the faults of JSON too. Only sort keys are read before it.
+        // Skip decoding JSON, since `row` repairs it too, unless sort keys are read before that.
         if plan.is_none_or(|it| it.decoder.is_json() && !self.is_sorted())
             && let (Ok(text), [b'{', ..]) = (simdutf8::basic::from_utf8(value), value)
         {
@@ -437,7 +439,7 @@ impl Rows {
         (owned(&self.keys(&text)), Box::from(&*text))
     }
 
-    /// Also notes the keys for the warnings.
+    /// Extracts a result's sort keys, and records them for the warnings about ORDER BY.
     fn keys<'t>(&self, text: &'t str) -> Keys<'t> {
         let members = self.is_sorted().then(|| children(text)).flatten();
         let noted = zip(&self.found_keys, &self.key_values);
@@ -490,7 +492,7 @@ impl Rows {
         }
     }
 
-    /// Writes times in the query's zone.
+    /// Writes the members as a JSON object, with timestamps in the query's time zone.
     fn object<'m>(&self, members: impl Iterator<Item = (Cow<'m, str>, &'m str)>) -> String {
         let mut json = String::with_capacity(256);
         json.push('{');
@@ -501,7 +503,7 @@ impl Rows {
             json.extend([":", local.as_deref().unwrap_or(value)]);
         }
         json.push('}');
-        // The copy has no spare capacity.
+        // Copy the string to drop its spare capacity.
         json.as_str().to_owned()
     }
 }
@@ -521,7 +523,7 @@ fn as_object(value: &[u8]) -> String {
     }
 }
 
-/// The columns of a key, and [`DELETED`].
+/// The row that reports a deletion: the columns of the key, and [`DELETED`].
 fn deletion(key: &[u8]) -> Row {
     let key = String::from_utf8_lossy(key);
     let mut json = String::from("{");

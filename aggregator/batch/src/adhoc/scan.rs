@@ -1,4 +1,4 @@
-//! Buffers the batches that were fetched for a query, and knows what is left to fetch.
+//! Buffers the batches that were fetched for a query, and tracks what is left to fetch.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -8,26 +8,27 @@ use streamgauge_protocol::batch::retain::retain;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, Pieces, ReadError, TimestampType};
 use streamgauge_protocol::memory::Wait;
 
-/// With more than this in the buffers, batches are taken without waiting for other partitions.
+/// With more than this buffered, batches are processed without waiting for other partitions.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
 
 /// The part of a source partition that a query reads.
 #[derive(Clone, Debug)]
 pub struct PartitionScan {
-    /// See [`streamgauge_physical_plan::events::source_id`].
+    /// The input and partition, as a [`streamgauge_physical_plan::events::source_id`].
     pub source: i32,
     pub offsets: Range<i64>,
-    /// Records with other timestamps are left out.
+    /// Only records with a timestamp in this range are read.
     pub period: Range<i64>,
-    /// WHERE is true for no record with a later timestamp.
+    /// No record with a later timestamp can pass WHERE.
     pub last_ms: i64,
 }
 
 #[derive(Debug)]
 pub(super) struct Partition {
-    /// Its offsets begin with the next one to fetch.
+    /// The part that is left to fetch: `offsets.start` advances with each fetch.
     pub scan: PartitionScan,
-    /// See [`streamgauge_physical_plan::plan::Plan::lookup_depth`].
+    /// Partitions with a higher depth are read first; see
+    /// [`streamgauge_physical_plan::plan::Plan::lookup_depth`].
     depth: usize,
     pub batches: VecDeque<(BatchHeader, Bytes)>,
     bytes: usize,
@@ -35,7 +36,7 @@ pub(super) struct Partition {
 
 #[derive(Debug, Default)]
 pub(super) struct Scan {
-    /// By source, without those that have been read to their end.
+    /// The partitions that have not been read to their end, keyed by source id.
     pub partitions: BTreeMap<i32, Partition>,
     /// True once the query follows new records.
     pub is_live: bool,
@@ -63,7 +64,7 @@ impl Partition {
         Ok(match (is_kept.contains(&true), is_kept.contains(&false)) {
             (false, _) => None,
             (true, false) => Some(piece),
-            // A piece has no codec, so nothing is decompressed.
+            // A piece is uncompressed, so opening it needs no memory for decompression.
             (true, true) => Some(BatchRecords::open(&retain(&piece, None, &is_kept)?, 0)?),
         })
     }
@@ -80,7 +81,7 @@ impl Scan {
         self.partitions.insert(partition.scan.source, partition);
     }
 
-    /// Tables are read before all streams, so that lookups find their rows.
+    /// The partitions to read next. Tables come before streams, so that lookups find their rows.
     fn active(&self) -> impl Iterator<Item = &Partition> {
         let deepest = self.partitions.values().map(|it| it.depth).max();
         let all = self.partitions.values();
@@ -120,8 +121,8 @@ impl Scan {
         self.partitions.remove(&source)
     }
 
-    /// The sources that have a batch. Empty while another one must be fetched first, since its
-    /// records may be older.
+    /// The sources that have a buffered batch. Empty while some source must be fetched first, since
+    /// its records may be older.
     pub fn ready(&self) -> Vec<i32> {
         if let Some(open) = &self.open {
             return vec![open.source];
@@ -166,7 +167,8 @@ impl Scan {
         Some(&self.partitions.get(&source)?.batches.front()?.1)
     }
 
-    /// The next piece of a source's batch, with only the records of its period. `None` at its end.
+    /// The next piece of a source's current batch, filtered to the scan's period. `None` at the end
+    /// of the batch.
     pub fn next_piece(&mut self, source: i32) -> Result<Option<BatchRecords>, ReadError> {
         let Some(partition) = self.partitions.get_mut(&source) else {
             return Ok(None);
@@ -175,7 +177,7 @@ impl Scan {
             (Some(open), _) => open,
             (none, Some((_, batch))) => none.insert(Open {
                 source,
-                // A query holds memory, so it must not wait for more.
+                // Never wait for memory here, because the query already holds some.
                 pieces: Pieces::open(batch, Wait::Never)?,
             }),
             (None, None) => return Ok(None),
@@ -193,7 +195,7 @@ impl Scan {
         self.open = None;
     }
 
-    /// Drops the next batch of a source, and all after it if they are past the times of the query.
+    /// Drops a source's next batch, and ends the partition if that batch is past the query's times.
     pub fn pop(&mut self, source: i32) {
         self.close();
         let Some(partition) = self.partitions.get_mut(&source) else {
@@ -203,7 +205,7 @@ impl Scan {
             return;
         };
         let (scan, mut freed) = (&mut partition.scan, batch.len());
-        // Append times never go back.
+        // Append times never decrease, so all later batches are past the query's times too.
         let is_past = header.timestamp_type() == TimestampType::LogAppendTime
             && header.max_timestamp > scan.last_ms.min(scan.period.end);
         if is_past {

@@ -1,9 +1,9 @@
-//! Moves a query's state to disk once it exceeds the memory limit, or its share of the broker's.
+//! Spills a query's state to disk once it exceeds the memory limit or its share of broker memory.
 //!
-//! Keyed state goes to [runs](streamgauge_stream::state::sst), as in a job. The values of
-//! `count(DISTINCT x)` would make one cell of any size. So they are taken out of their groups,
-//! sorted externally, and counted before the groups are emitted. Windows sort their panes in the
-//! same way.
+//! Keyed state is written to [runs](streamgauge_stream::state::sst), as in a job. The values of
+//! `count(DISTINCT x)` would form one state entry of unbounded size, so they are removed from their
+//! groups, sorted externally, and counted before the groups are emitted. The panes of windows are
+//! sorted externally too.
 
 use std::sync::Arc;
 
@@ -17,11 +17,13 @@ use streamgauge_stream::state::sst::external_sort::{ExternalSort, SpillStore};
 
 /// A query may keep this much state in memory, however little the process has left.
 const SHARE_BYTES_MIN: usize = 4 << 20;
-/// A cell is read and written whole for each change, so larger ones, on average, stay in memory.
+/// State is not spilled if its cells average more than this, since each change reads and writes a
+/// whole cell.
 const CELL_BYTES_MAX: usize = 16 << 10;
-/// The indexes of the runs may take the memory limit once more, or this much if that is more.
+/// The run indexes may use this much memory on top of the limit, or the limit again if that is
+/// larger.
 const INDEX_BYTES_MAX: usize = 64 << 20;
-/// So many distinct values are counted between two checks of the limits.
+/// The number of distinct values to count between two checks of the limits.
 const COUNTED_MAX: Knob<usize> = Knob {
     production: 1_024,
     test: 7,
@@ -33,22 +35,26 @@ pub(super) struct Spill {
     memory_bytes_max: usize,
     cache_bytes: usize,
     panes: PaneSpill,
-    /// Each item is the length-prefixed name of a count, and one of its values.
+    /// The spilled distinct values. Each item is a count's length-prefixed name, followed by one
+    /// value.
     values: ExternalSort<Bytes>,
-    /// Set once counting has begun: the last item, and the distinct values of its name so far.
+    /// Set once counting has begun: the last item read, and the running distinct count for its
+    /// name.
     counted: Option<(Bytes, u64)>,
-    /// Why the store had no room when it was last asked.
+    /// The error from the last check for free space in the store, if that check failed.
     shortage: Option<String>,
 }
 
-/// Lets the batch that passes the limit end, and the windows be reported.
+/// Sets the merger's limits to twice the query's memory limit plus the run indexes, so that the
+/// batch that exceeds that limit can finish and the windows can be emitted.
 pub(super) fn set_limits(merger: &mut Merger, memory_bytes_max: usize) {
     let bytes = (memory_bytes_max.saturating_mul(2)).saturating_add(merger.index_bytes());
     merger.set_state_bytes_max(bytes);
     merger.set_memory_bytes_max(bytes);
 }
 
-/// True if the query must end. Within a batch, the merger itself bounds what no cache holds.
+/// True if the query has exceeded its memory limit and must end. In the middle of a batch, the
+/// merger itself limits the state that is outside its cache.
 pub fn is_full(merger: &Merger, bytes_max: usize) -> bool {
     match merger.is_done() {
         true => {
@@ -59,7 +65,7 @@ pub fn is_full(merger: &Merger, bytes_max: usize) -> bool {
     }
 }
 
-/// The state that only memory has.
+/// The size of the state that exists only in memory, and not on disk.
 fn unwritten_bytes(merger: &Merger) -> usize {
     let cached = merger.operator.cached();
     (merger.state_size().bytes).saturating_sub(cached.logical_bytes) + cached.changed_bytes
@@ -72,7 +78,8 @@ impl Spill {
         merger: &mut Merger,
         memory_bytes_max: usize,
     ) -> Spill {
-        // Writing a run takes about half of the cache again, and the process must have that.
+        // Use a quarter of the process's budget at most, since writing a run needs about half the
+        // cache again.
         let share_bytes = (BUDGET.effective_limit() / 4).max(SHARE_BYTES_MIN);
         let cache_bytes = memory_bytes_max.min(share_bytes);
         merger.use_runs(store.clone(), seed);
@@ -101,13 +108,13 @@ impl Spill {
         self.shortage.is_none()
     }
 
-    /// Call this after each portion of merge's work.
+    /// Spills state to disk if it has outgrown the cache. Call this after each step of merge.
     pub fn relieve(
         &mut self,
         merger: &mut Merger,
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<(), String> {
-        // Once there are runs, half of the cache is for the cells that are read from them.
+        // Once runs exist, reserve half of the cache for the cells that are read back from them.
         let room = self.cache_bytes / if merger.index_bytes() > 0 { 2 } else { 1 };
         if unwritten_bytes(merger) > room {
             let write_key = |group: &[u8], key: &mut String| merger.job.write_group_key(group, key);
@@ -178,12 +185,13 @@ impl Spill {
         self.values.add_run(items)
     }
 
-    /// True if merge must have all partials before [`Spill::count_values`] is called.
+    /// True if spilled distinct values await counting. Merge must then receive all partials before
+    /// [`Spill::count_values`] is called.
     pub fn has_uncounted_values(&self) -> bool {
         self.values.has_runs() && self.counted.is_none()
     }
 
-    /// Gives some groups their distinct counts. Returns false once all have them.
+    /// Counts the next batch of spilled distinct values into their groups. Returns false when done.
     pub fn count_values(&mut self, merger: &mut Merger) -> Result<bool, String> {
         if self.has_uncounted_values() {
             self.write_values(merger)?;

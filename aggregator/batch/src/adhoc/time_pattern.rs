@@ -14,14 +14,14 @@ const CLOCKS: [&str; 7] = [
     ", h:mm:ss a",
 ];
 
-/// The milliseconds of a text.
+/// Parses `text` as a time, and returns it in epoch milliseconds.
 pub fn read(reading: &TimeReading, text: &str) -> Option<i64> {
     reading
         .read(&Value::String(text.into()), PLAUSIBLE_MS.start)
         .ok()
 }
 
-/// The patterns that fit all texts. Of two, that with the shorter period is the first.
+/// The patterns that parse all `texts`, sorted by the span of the parsed times, shortest first.
 pub(super) fn fitting(texts: &[&str]) -> Vec<String> {
     let first = texts.first().copied().unwrap_or_default();
     let rest = first.trim_start_matches(|it: char| it.is_ascii_digit());
@@ -31,7 +31,7 @@ pub(super) fn fitting(texts: &[&str]) -> Vec<String> {
     else {
         return Vec::new();
     };
-    // `1.2.23` is a version.
+    // With dots, allow a two-digit year only if a time follows: `1.2.23` is a version number.
     let may_be_short = separator != "." || first.contains(':');
     let mut found = Vec::new();
     for order in ORDERS {
@@ -51,7 +51,7 @@ pub(super) fn fitting(texts: &[&str]) -> Vec<String> {
     found.into_iter().map(|(_, pattern)| pattern).collect()
 }
 
-/// The end of the pattern of a date that this time of day follows.
+/// The pattern of the time of day in `text`, for appending to a date pattern.
 pub(super) fn of_clock(text: &str) -> &'static str {
     let fits = |clock: &&str| {
         let reading = TimeReading::new(None, Some(&format!("yyyy-MM-dd{clock}")), None);

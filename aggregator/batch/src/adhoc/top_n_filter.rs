@@ -28,7 +28,7 @@ const BLOCK_RECORDS: Knob<usize> = Knob {
     production: 512,
     test: 5,
 };
-/// The years 1 to 9998. Such a time is a valid event time, and its JSON reads as the same time.
+/// The years 1 to 9998. A time in this range is a valid event time, and round-trips through JSON.
 const USUAL_TIMES: Range<i64> = -62_135_596_800_000..253_370_764_800_000;
 
 /// The state of a top-N at the start of a chunk.
@@ -37,24 +37,25 @@ pub(super) struct TopNFilter {
     pub order: Vec<OrderKey>,
     /// The sum of OFFSET and LIMIT; at least 1.
     pub wanted: usize,
-    /// The sort keys of the last wanted row so far.
+    /// The sort keys of the row that currently ranks `wanted`.
     pub cutoff: Option<Keys<'static>>,
-    /// Example values of each sort key. A record with a new kind of value is a candidate, so that
-    /// the warnings see it.
+    /// Example values of each sort key. A record with a new kind of value is always a candidate, so
+    /// that the warnings can report it.
     pub examples: Vec<SortedValues>,
 }
 
-/// The position of a piece in its chunk, and that of a record in the piece.
+/// A record's position: the index of its piece in the chunk, and its index in that piece.
 type Place = (usize, usize);
 
 /// The candidates of a chunk so far.
 #[derive(Default)]
 struct Findings {
-    /// The best records, fewer than twice as many as are wanted.
+    /// The best records so far. There are fewer than twice `wanted`.
     leaders: Vec<(Keys<'static>, Place)>,
     /// At least `wanted` of the best records sort no later than these keys.
     bound: Option<Keys<'static>>,
-    /// The values of a kind that has no example yet, each with the index of its sort key.
+    /// Values whose kind has no example yet, each with its sort key's index and its record's
+    /// position.
     unknown: Vec<(usize, Value<'static>, Place)>,
 }
 
@@ -107,8 +108,8 @@ impl TopNFilter {
         self.order.iter().all(is_member).then(|| wanted.collect())?
     }
 
-    /// Decides for each record of the decoded pieces whether it is a candidate. `places` has the
-    /// columns of each input.
+    /// Decides for each record of the decoded pieces whether it is a candidate. `places` has, for
+    /// each input, the indexes of its decoded columns.
     pub fn apply(mut self, plan: &Plan, places: &[Vec<usize>], pieces: &mut [Piece]) -> Option<()> {
         let tree = plan.tree.as_deref()?;
         let (members, mut found) = (members(tree)?, Findings::default());
@@ -147,8 +148,8 @@ impl TopNFilter {
         Some(())
     }
 
-    /// The cells of each sort key. All result columns are computed, since a record is unreadable if
-    /// one of them fails.
+    /// Evaluates the sort keys over a block. The other result columns are computed too, since a
+    /// record is unreadable if one of them fails.
     fn keys<'c>(&self, members: &[(&str, Member<'_>)], block: &mut Block<'c>) -> Vec<Column<'c>> {
         let mut keys = vec![Column::default(); self.order.len()];
         for (name, member) in members.iter().rev() {
@@ -229,7 +230,7 @@ impl TopNFilter {
     }
 }
 
-/// A value that sorts as the JSON of the cell does.
+/// Converts a cell to a value that sorts in the same way as the cell's JSON in the results.
 #[inline]
 fn as_in_results<'h>(heaps: &'h Heaps<'_>, cell: &'h Cell) -> Value<'h> {
     let value = heaps.value(cell).unwrap_or(Value::Null);
@@ -244,8 +245,8 @@ fn as_in_results<'h>(heaps: &'h Heaps<'_>, cell: &'h Cell) -> Value<'h> {
     }
 }
 
-/// True if each of these records, given in ascending order, is sure to become a row. Decoded
-/// columns do not show that a record is too large or too deeply nested for that.
+/// True if every one of `records`, given in ascending order, is sure to produce a row. The decoded
+/// columns do not reveal whether a record is too large or too deeply nested to produce one.
 fn are_readable(plan: &Plan, pieces: &[Piece], records: &[Place]) -> bool {
     let (mut scratch, mut event) = (Default::default(), Vec::new());
     records

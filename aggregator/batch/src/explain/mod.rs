@@ -1,4 +1,4 @@
-//! A job in words: what combine reads and sends, the plan that runs, and where its results go.
+//! Explains a job as text: what combine reads and sends, the plan that runs, and the output topics.
 
 mod names;
 mod stages;
@@ -14,7 +14,7 @@ use streamgauge_sql::AdHocStatement;
 
 /// Describes the plan of a declaration without rules.
 pub fn explain(job: &Declaration, plan: &Plan) -> String {
-    // The numbers of partitions are not shown, so any two will do.
+    // Partition counts are not shown, so use 2 to stand for any parallel layout.
     let parallelism = job.parallelism.map_or(2, |declared| declared.min(2));
     let stages = plan.stages_for(parallelism, job.parallelism.is_some(), 2);
     let stages = stages.filter(|_| plan.sends_events());
@@ -44,7 +44,7 @@ pub(crate) fn explain_query(query: &AdHocStatement, job: &Declaration, plan: &Pl
     lines.0
 }
 
-/// `merge` is the heading of the operators.
+/// Describes combine for each input, and then the operators under the heading `merge`.
 fn computation(job: &Declaration, plan: &Plan, merge: &str, stages: Option<&Stages>) -> String {
     let mut lines = Lines(String::new());
     for (number, (source, time)) in plan.inputs().into_iter().enumerate() {
@@ -58,7 +58,7 @@ fn computation(job: &Declaration, plan: &Plan, merge: &str, stages: Option<&Stag
         lines.add("sends", sent(plan, number));
     }
     lines.stage(merge);
-    // The chains of the legacy planner run the plan as it is declared.
+    // Legacy operator chains have no compiled logical plan, and run the declared one.
     let compiled = plan.tree.as_ref().and_then(|tree| tree.logical.clone());
     let logical = compiled.unwrap_or_else(|| job.logical_plan());
     let (operators, names) = names::named_lines(&logical.root);

@@ -1,4 +1,4 @@
-//! Shows the columns that the planner has named, such as `$1`, by what they stand for.
+//! Replaces planner-generated column names, such as `$1`, with readable descriptions.
 
 use std::cmp::Reverse;
 
@@ -6,13 +6,13 @@ use streamgauge_formats::decode::naming::PROCTIME;
 use streamgauge_logical_plan::expression::SUBQUERY_CALL;
 use streamgauge_logical_plan::logical::{APPLIED, Operator, Relation};
 
-/// The planner's name of a column, and what is shown for it.
+/// Pairs of a planner-generated column name and the text to display for it.
 pub(super) type Names = Vec<(String, String)>;
 
-/// Replaces the planner's names in a text about the compiled operators, such as their keys.
+/// Replaces the generated names in a text that describes compiled operators, such as their keys.
 pub(super) fn shown(text: &str, names: &Names) -> String {
     let mut names = Vec::from_iter(names);
-    // A name can be the beginning of another.
+    // Replace longer names first, since one name can be a prefix of another.
     names.sort_by_key(|(name, _)| Reverse(name.len()));
     let replace = |text: String, (name, shown): &(String, String)| {
         text.replace(&format!("\"{name}\""), shown)
@@ -21,7 +21,7 @@ pub(super) fn shown(text: &str, names: &Names) -> String {
     with_calls_spelled(&names.into_iter().fold(without_joined_inputs(text), replace))
 }
 
-/// Leaves out the names of the inputs that stand for subqueries, their domains and grouping sets.
+/// Removes the qualifiers of the generated inputs for subqueries, their domains and grouping sets.
 fn without_joined_inputs(text: &str) -> String {
     let inputs = text
         .split(['"', ' ', '.'])
@@ -47,7 +47,7 @@ pub(super) fn named_lines(relation: &Relation) -> (Vec<String>, Names) {
         line = line.replacen(&format!(" as {}:", relation.name), " as", 1);
     }
     for (name, shown) in names.iter().rev() {
-        // A column that is passed on needs no label.
+        // Drop the label of a column that is passed through unchanged.
         let quoted = format!("\"{name}\"");
         line = line.replace(&format!(" {name}: {quoted}"), &format!(" {quoted}"));
         line = line.replace(&format!(" {quoted}: {quoted}"), &format!(" {quoted}"));
@@ -58,7 +58,7 @@ pub(super) fn named_lines(relation: &Relation) -> (Vec<String>, Names) {
         if matches!(relation.operator, Operator::Unnest(_)) {
             line = line.replace(&name, &shown);
         }
-        // A call says itself what its column is.
+        // A column that is displayed as a function call needs no label.
         let label = match shown.ends_with(')') {
             true => " ".to_owned(),
             false => format!(" {shown}: "),
@@ -70,7 +70,7 @@ pub(super) fn named_lines(relation: &Relation) -> (Vec<String>, Names) {
     (lines, names)
 }
 
-/// Spells out the calls that the planner has replaced by names which no operator defines.
+/// Replaces the planner's placeholders for subqueries and `PROCTIME()`, which no operator defines.
 fn with_calls_spelled(text: &str) -> String {
     let mut parts = text.split(SUBQUERY_CALL);
     let first = parts.next().unwrap_or_default().to_owned();
@@ -117,7 +117,7 @@ fn defined_by(relation: &Relation) -> Names {
     names
 }
 
-/// `None` for a name of the user's.
+/// Pairs a planner-generated name with a readable one. `None` for a user-defined name.
 fn plain_name(name: &str) -> Option<(String, String)> {
     let word = name.trim_end_matches(|it: char| it.is_ascii_digit() || it == '_');
     let numbers = name[word.len()..]

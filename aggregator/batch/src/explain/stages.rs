@@ -1,8 +1,8 @@
-//! The stages of a job: the key of each operator with state, and the exchanges between them.
+//! Explains a job's stages: the key of each stateful operator, and the exchanges between stages.
 
 use streamgauge_physical_plan::tree::{Kind, Local, Stages};
 
-/// A label and a text for each line. Stages are counted from 1.
+/// Describes the stages as lines of a label and a text. Stages are numbered from 1.
 pub(super) fn lines(stages: &Stages) -> Vec<(String, String)> {
     let (tree, mut lines) = (&stages.tree, Vec::new());
     for stage in 0..stages.layout.stages.len() {
@@ -46,7 +46,7 @@ pub(super) fn lines(stages: &Stages) -> Vec<(String, String)> {
     lines
 }
 
-/// The steps from a scan to its node: each stage with its exchange and its operator.
+/// The steps between a scan and its parent node, each as stage, exchange text and operator text.
 fn steps_of_scan(
     stages: &Stages,
     number: usize,
@@ -72,7 +72,7 @@ fn steps_of_scan(
     steps
 }
 
-/// `None` for a node that is not worth a line.
+/// The display name of the node at `at`. `None` if the node is not worth showing.
 fn name(stages: &Stages, at: usize) -> Option<&'static str> {
     let (tree, is_alone) = (&stages.tree, stages.places[at].alone.is_some());
     Some(match &tree.nodes[at].kind {
@@ -115,7 +115,7 @@ fn route(stages: &Stages, at: usize) -> String {
 }
 
 fn place(stages: &Stages, at: usize) -> String {
-    // A sort in front of an operator is sharded by the key of that.
+    // A sort is sharded by the key of the operator that it feeds, so search upwards for a key.
     let nodes = &stages.tree.nodes;
     let mut way = std::iter::successors(Some(at), |at| Some(nodes[*at].parent?.node));
     let key = way.find_map(|at| Some(&stages.places[at].key).filter(|key| !key.is_empty()));

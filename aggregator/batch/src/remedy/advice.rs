@@ -1,16 +1,16 @@
-//! The one remedy for each cause, in the terms of the user's YAML, SQL or command.
+//! The hint for each cause of unreadable records, worded for the user's YAML, SQL or command.
 //!
-//! `FIELD` and `TOPIC` stand for the names of the case.
+//! `FIELD` and `TOPIC` are placeholders for the actual field and topic names.
 
 use streamgauge_common::fault::Fault;
 use streamgauge_physical_plan::plan::Form;
 
-/// The advice for an ORDER BY that takes only a time, and has found none.
+/// The hint for an ORDER BY that requires a time but was given another value.
 pub(crate) const ORDER_BY_TIME: &str = "order by a field that holds times, or by _timestamp";
 
 const SEE_FORMAT: &str = "run `streamgauge topic fields TOPIC`, which names the format";
 
-/// True if the remedy changes how all records are read. It then fits only if most of them fail.
+/// True if the fault's hint changes how all records are read, so it applies only if most fail.
 pub(super) fn concerns_all_records(fault: Fault) -> bool {
     use Fault::*;
     matches!(
@@ -44,7 +44,7 @@ pub(super) fn concerns_all_records(fault: Fault) -> bool {
     )
 }
 
-/// Empty if there is nothing to do.
+/// The hint for `fault`, worded for `form`. Empty if the user has nothing to fix.
 pub(super) fn advice(fault: Fault, form: Form) -> &'static str {
     use Fault::*;
     let in_query = |yaml, sql| if form == Form::Yaml { yaml } else { sql };

@@ -20,16 +20,16 @@ pub struct Evidence<'e> {
     pub plan: &'e Plan,
     pub reason: &'e str,
     pub count: u64,
-    /// All records of the same period, and the filtered ones among them.
+    /// The number of records read in the same period. `filtered` of them were filtered out.
     pub read: u64,
     pub filtered: u64,
-    /// The source partition of an example, and the beginning of its value.
+    /// The source id of an example record. `example` has the beginning of its value.
     pub source: i32,
     pub example: Option<&'e [u8]>,
 }
 
 impl Evidence<'_> {
-    /// The whole warning. `offset` is that of the example.
+    /// The full text of the warning. `offset` is the offset of the example record.
     pub fn warning(&self, offset: i64) -> String {
         let (count, help) = (grouped(self.count), self.help());
         let cause = cause(self.reason, "");
@@ -52,7 +52,7 @@ impl Evidence<'_> {
         with_help(text, help)
     }
 
-    /// Empty if the evidence supports no remedy.
+    /// The hint for fixing these records. Empty if the evidence supports none.
     pub fn help(&self) -> String {
         let Some(fault) = Reason::parse(self.reason).fault else {
             return String::new();
@@ -61,7 +61,8 @@ impl Evidence<'_> {
             self.plan.wording.form,
             self.read.saturating_sub(self.filtered),
         );
-        // A filtered record shows that the format is right, but says nothing of other fields.
+        // A filtered record proves that the format is right, but not that other fields are
+        // readable. So leave those records out of the total if a field has failed.
         let records = if self.field().is_some() {
             kept
         } else {
@@ -118,12 +119,12 @@ impl Evidence<'_> {
             .unwrap_or_default()
     }
 
-    /// The field that has failed, if the part of the query that the reason names reads only one.
+    /// The field that failed, if the query part named in the reason reads only one field.
     fn field(&self) -> Option<String> {
         sole_field_of(self.plan, Reason::parse(self.reason).part?)
     }
 
-    /// The value of that field in the example.
+    /// The value of the failed field in the example record.
     fn value(&self) -> Option<Value> {
         let record: Value = serde_json::from_slice(self.example?).ok()?;
         self.field()?
@@ -133,7 +134,7 @@ impl Evidence<'_> {
     }
 }
 
-/// Like [`remedy`], in the terms of the YAML, SQL or command that the plan was made of.
+/// Like [`remedy`], but worded for the YAML, SQL or command that the plan was compiled from.
 pub fn remedy_for(plan: &Plan, reason: &str) -> String {
     let evidence = Evidence {
         plan,
@@ -147,7 +148,7 @@ pub fn remedy_for(plan: &Plan, reason: &str) -> String {
     evidence.help()
 }
 
-/// True if a record is unreadable only for its event time.
+/// True if `reason` says that only the record's event time is unreadable.
 pub fn is_of_event_time(reason: &str) -> bool {
     Reason::parse(reason).is_of_event_time()
 }
@@ -156,7 +157,7 @@ pub fn is_missing_time(reason: &str) -> bool {
     Reason::parse(reason).fault == Some(Fault::TimeMissing)
 }
 
-/// The reason without its own advice, if that names a field and the remedy does not.
+/// Strips the built-in advice from `reason`, unless `remedy` also refers to a `time.` setting.
 pub fn cause<'r>(reason: &'r str, remedy: &str) -> &'r str {
     match remedy.contains("time.") {
         true => reason,

@@ -1,14 +1,14 @@
-//! Leaves the duplicates out of a listing, by the rule of `distinct`: in the order of arrival, a
-//! record passes unless one of its key has passed whose event time is less than `within` away.
+//! Removes duplicates from a listing by the rule of `distinct`: in arrival order, a record is kept
+//! unless a record with the same key and an event time less than `within` away was kept before.
 //!
-//! SQL cannot express that rule, and a key that keeps recurring makes it depend on records of any
-//! age. So a listing takes several passes. The first finds the keys of the window. Each later one
-//! reads further around the window, until each of these keys pauses for `within` on both sides.
-//! A job without a floor keeps only the last time of a key, so it also drops a record that is far
-//! earlier than one that has passed. Its passes read to the end of the topic.
+//! SQL cannot express that rule, and with a key that keeps recurring it depends on records of any
+//! age. So a listing takes several passes. The first finds the keys of the window. Each later pass
+//! reads further around the window, until each of these keys has a gap of `within` on both sides. A
+//! job without a floor keeps only the last time of a key, so it also drops a record that is far
+//! earlier than a kept one. For such a job, the passes read to the end of the topic.
 //!
 //! Partitions have no common order, so the job may have counted another partition's copy of a key.
-//! If that could change the count, the listing says so.
+//! The listing warns if that could change the count.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -19,13 +19,13 @@ use foldhash::{HashMap, HashSet};
 
 use crate::adhoc::Row;
 
-/// The columns that a listing has after its place: the key as text, and whether the record is in
-/// the window and the group. A record whose key is NULL always passes.
+/// The columns that follow `PLACE_COLUMNS` in a listing: the key as text, and whether the record is
+/// in the window and the group. A record whose key is NULL is never a duplicate.
 pub(super) const COLUMNS: [&str; 2] = ["_its_distinct_key", "_is_selected"];
-/// The most records and recurring keys that a pass remembers. Each takes about 50 bytes.
+/// The most records and recurring keys that a pass holds in memory. Each takes about 50 bytes.
 const REMEMBERED_MAX: usize = 1 << 20;
 
-/// The state of a listing's passes. The default is that of a job without `distinct`.
+/// Deduplication state across a listing's passes. The default is for a job without `distinct`.
 #[derive(Debug, Default)]
 pub struct Duplicates {
     within_ms: Option<i64>,
@@ -33,28 +33,29 @@ pub struct Duplicates {
     hasher: RandomState,
     /// The hashes of the window's keys.
     keys: HashSet<u64>,
-    /// The records that have passed, by their key and event time.
+    /// The records kept by deduplication, by key hash and event time.
     passed: BTreeMap<(u64, i64), Origin>,
-    /// The records that have not, by their key.
+    /// A summary of the records dropped as duplicates, by key hash.
     dropped: HashMap<u64, Dropped>,
-    /// The event times whose records have all their neighbours in this pass.
+    /// The event times for which this pass reads every record that could be a duplicate.
     covered: Range<i64>,
     /// The number of passes that have begun.
     passes: usize,
-    /// True if the pass has skipped a record outside the selection, for its unknown key.
+    /// True once an unselected record has been skipped because its key was not in `keys`.
     has_skipped: bool,
     needs_next_pass: bool,
 }
 
-/// Which records that have passed can be the reason to drop another.
+/// Which kept records of the same key make a record a duplicate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// Those that arrived before it, and are near it.
+    /// Records that arrived earlier, with an event time less than `within` away.
     #[default]
     Near,
-    /// Those that arrived before it, and are near it or later.
+    /// Records that arrived earlier, with an event time less than `within` away or any later one.
     NearOrLater,
-    /// Those near it, in the order of event times. The listing is sorted by them too.
+    /// Like `Near`, but in event-time order instead of arrival order. The listing is sorted that
+    /// way.
     Sorted,
 }
 
@@ -69,7 +70,7 @@ struct Dropped {
     first_ms: i64,
     last_ms: i64,
     are_selected: bool,
-    /// True if one of them was dropped only for records of other partitions.
+    /// True if one of these records was dropped only because of records in other partitions.
     depends_on_order: bool,
 }
 
@@ -112,7 +113,7 @@ impl Duplicates {
         self.needs_next_pass = false;
     }
 
-    /// Returns true if the job has counted this row in the window. Rows come in order of arrival.
+    /// Returns true if the job counted this row in the window. Pass the rows in arrival order.
     pub fn admits(&mut self, row: &Row) -> bool {
         let Some(within_ms) = self.within_ms else {
             return true;
@@ -134,14 +135,15 @@ impl Duplicates {
         }
     }
 
-    /// Returns true if the record passes.
+    /// Applies deduplication to a record. Returns true if the record is kept.
     fn add(&mut self, key: &str, time_ms: i64, origin: Origin, within_ms: i64) -> bool {
         let key = self.hasher.hash_one(key);
         if self.is_full() || !origin.is_selected && !self.keys.contains(&key) {
             self.has_skipped = true;
             return false;
         }
-        // The first pass may have skipped an earlier copy, in another group.
+        // A new key needs another pass: the first may have skipped an earlier copy in another
+        // group.
         self.needs_next_pass |= self.keys.insert(key) && self.has_skipped && self.passes == 1;
         self.needs_next_pass |= !self.covered.contains(&time_ms);
         let near = |distance_ms| (key, time_ms.saturating_add(distance_ms));
@@ -170,7 +172,7 @@ impl Duplicates {
         false
     }
 
-    /// True if the pass has left rows out for lack of memory.
+    /// True if the pass has reached its memory limit, and so omits further rows.
     pub fn is_full(&self) -> bool {
         self.passed.len() + self.dropped.len() >= REMEMBERED_MAX
     }
@@ -180,8 +182,8 @@ impl Duplicates {
         !self.needs_next_pass
     }
 
-    /// True if another order of the partitions could give another count. It cannot if all copies
-    /// of a key are selected and near each other, since exactly one of them passes then.
+    /// True if a different interleaving of the partitions could change the count. It cannot if all
+    /// copies of a key are selected and less than `within` apart, since exactly one is then kept.
     pub fn depends_on_order(&self) -> bool {
         let within_ms = self.within_ms.unwrap_or(0);
         let mut contested = self.dropped.iter().filter(|(_, it)| it.depends_on_order);

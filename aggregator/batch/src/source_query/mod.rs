@@ -1,9 +1,9 @@
 //! Writes the ad hoc queries for the source records behind one value of a job's results.
 //!
 //! `trace` follows the value, its group and its window down the job's logical plan, and rewrites
-//! all conditions on the way for the scans. `statement` writes what arrives there as a flat SELECT,
-//! and `table` declares the topics as the job reads them. `duplicates` applies `distinct` to the
-//! rows of a listing.
+//! the conditions on the way in terms of the scans. `statement` writes the outcome as a flat
+//! SELECT, and `table` declares the topics as the job reads them. `duplicates` applies `distinct`
+//! to the rows of a listing.
 
 mod duplicates;
 mod statement;
@@ -30,9 +30,9 @@ pub struct SourceQuery {
     pub sql: String,
     /// The format of the topics, as in a declaration. `None` if the query needs none.
     pub format: Option<String>,
-    /// How the rows differ from the records behind the value.
+    /// Notes for the user on how the query's rows differ from the records behind the value.
     pub notes: Vec<String>,
-    /// The query of a [`Listing`] must be run with these.
+    /// The job's source settings, with which the query of a [`Listing`] must be run.
     #[serde(skip)]
     pub sources: JobSources,
 }
@@ -40,13 +40,13 @@ pub struct SourceQuery {
 /// The queries for all records behind a value, with the [`PLACE_COLUMNS`].
 #[derive(Debug)]
 pub struct Listing {
-    /// Each with the event times that it reads. The first after which `duplicates` is certain has
-    /// the answer.
+    /// The queries to run in order, each with the event times that it reads. Stop at the first pass
+    /// after which `duplicates.is_certain()` is true: its rows are the answer.
     pub passes: Vec<(SourceQuery, Range<i64>)>,
     pub duplicates: Duplicates,
 }
 
-/// The columns that follow a record's own in a [`Listing`].
+/// The metadata columns that follow a record's own columns in a [`Listing`].
 pub const PLACE_COLUMNS: [&str; 5] = [
     "_its_partition",
     "_its_offset",
@@ -59,13 +59,13 @@ pub const PLACE_COLUMNS: [&str; 5] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spelling {
     Json,
-    /// A string also stands for the value that it spells, as `"7"` for 7.
+    /// A string also matches the JSON value that it contains, so `"7"` matches 7.
     JsonOrText,
 }
 
-/// Returns a query for each filter among the aggregates of `column`, in the order of its
-/// expression, and last one without a filter. `group` has the name and the JSON text of each group
-/// column, and `times` are event times. An error says why no query gives these records.
+/// Returns one query for each distinct filter among the aggregates of `column`, in expression
+/// order, followed by one without a filter. `group` has the name and JSON text of each group
+/// column, and `times` are event times. An error explains why no query can return these records.
 pub fn source_queries(
     job: &Declaration,
     column: &str,
@@ -81,8 +81,8 @@ pub fn source_queries(
     queries.collect()
 }
 
-/// Lists the records of the last of the [`source_queries`], in no particular order. `has_floor` is
-/// that of the plan by which the job runs.
+/// Builds the listing of the records that the last of the [`source_queries`] returns, in no
+/// particular order. `has_floor` is true if the job's running plan has a floor.
 pub fn listing(
     job: &Declaration,
     has_floor: bool,
@@ -116,7 +116,7 @@ pub fn listing(
     })
 }
 
-/// The selections without a filter come last.
+/// Groups the selections by their filter. The group without a filter comes last.
 fn by_filter(selections: Vec<Selection<'_>>) -> Vec<Vec<Selection<'_>>> {
     let mut by_filter: Vec<Vec<Selection<'_>>> = Vec::new();
     for selection in selections {
@@ -124,7 +124,7 @@ fn by_filter(selections: Vec<Selection<'_>>) -> Vec<Vec<Selection<'_>>> {
         match by_filter.iter_mut().find(is_same) {
             None => by_filter.push(vec![selection]),
             Some(all) if all.iter().any(|it| std::ptr::eq(it.scan, selection.scan)) => {}
-            // The parts of a union.
+            // The same filter on another scan: this is another branch of a union.
             Some(all) => all.push(selection),
         }
     }
@@ -132,7 +132,7 @@ fn by_filter(selections: Vec<Selection<'_>>) -> Vec<Vec<Selection<'_>>> {
     by_filter
 }
 
-/// The joined conditions may exceed the limits of one expression.
+/// Checks that the query compiles: the combined conditions may exceed an expression's limits.
 fn check(query: &SourceQuery, selections: &[Selection<'_>]) -> Result<(), String> {
     let mut settings = Settings::default();
     for source in selections.iter().flat_map(|it| it.scan.sources()) {
@@ -154,7 +154,7 @@ fn check(query: &SourceQuery, selections: &[Selection<'_>]) -> Result<(), String
     }
 }
 
-/// A string literal. Editors change control characters, so those become calls of `chr`.
+/// Writes an SQL string literal. Control characters become `chr` calls, since editors alter them.
 fn string(text: &str) -> String {
     let mut parts = Vec::new();
     for piece in text.split_inclusive(char::is_control) {

@@ -1,4 +1,4 @@
-//! Writes selections of scans as SQL.
+//! Writes the SQL query that returns the selected records of a job's scans.
 
 use std::ops::Range;
 
@@ -24,17 +24,17 @@ const DUPLICATES_NOTE: &str = "QUALIFY leaves out the duplicates. It keeps the e
 const RECURRING_NOTE: &str = "If a key recurs for longer than the job remembers it, without a pause \
     of that length, the job counts it again and the query does not.";
 
-/// Who runs a query.
+/// Who will run the generated query.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Reader<'r> {
-    /// A person, who has only the text and the format.
+    /// A user in an SQL editor, who gets only the query text and the format.
     Editor,
-    /// The broker, which reads the topics as the job does, and needs the place of each record.
-    /// With `distinct`, it gets the records of these event times, and finds the duplicates itself.
+    /// The broker, which reads the topics as the job does, and needs each record's partition and
+    /// offset. With `distinct`, it reads this event-time range and removes the duplicates itself.
     Listing(Spelling, &'r Range<i64>),
 }
 
-/// `selections` are the parts of a union, and have the same filter.
+/// Writes the query for `selections`, which are the branches of a union and share one filter.
 pub fn write(
     job: &Declaration,
     selections: &[Selection<'_>],
@@ -112,7 +112,7 @@ pub fn write(
 struct Writer<'w> {
     selection: &'w Selection<'w>,
     scan: &'w Scan,
-    /// The scan under the table's name.
+    /// A copy of the scan, renamed to the table's name in the query.
     table: Relation,
     reader: Reader<'w>,
 }
@@ -153,7 +153,8 @@ impl<'w> Writer<'w> {
         let start = vec![self.bound(time, ">=", times.start)?];
         let end = vec![self.bound(time, "<", times.end)?];
         let mut columns = self.columns(time)?;
-        // A record's other copies may be in another window or group, so WHERE must keep those.
+        // A record's duplicates may be in another window or group, so WHERE must not filter those
+        // out.
         let clauses = match (&selection.distinct, self.reader) {
             (None, _) => joined(&[start, end, earlier, chosen]),
             (Some(distinct), Reader::Editor) => {
@@ -190,7 +191,8 @@ impl<'w> Writer<'w> {
         Ok(format!("*{}", String::from_iter(columns)))
     }
 
-    /// SQL for the key of a deduplication as one text. It is NULL for a record that always passes.
+    /// SQL that builds the deduplication key as one string, or NULL for a record that is always
+    /// kept.
     fn key_text(&self, distinct: &Deduplication) -> Result<String, String> {
         let mut text = "''".to_owned();
         for key in &distinct.keys {
@@ -220,7 +222,7 @@ impl<'w> Writer<'w> {
         Ok(format!("({})", cases.join(" OR ")))
     }
 
-    /// Leaves out the bounds that lie outside of the years 1970 to 9999.
+    /// The conditions that limit the event time to `times`, except bounds outside 1970 to 9999.
     fn bounds(&self, time: &TimeSource, times: &Range<i64>) -> Result<Vec<String>, String> {
         let is_time = |ms: i64| ms > 0 && Timestamp::from_millisecond(ms).is_ok();
         let bounds = [(">=", times.start), ("<", times.end)].into_iter();
@@ -244,12 +246,12 @@ impl<'w> Writer<'w> {
         })
     }
 
-    /// `None` if the event time is the record's timestamp.
+    /// The SQL expression of the event time. `None` if that is the record's timestamp.
     fn time_field(&self, time: &TimeSource) -> Result<Option<String>, String> {
         if time.clock == Some(Clock::Processing) {
             return Err("the job uses processing time, which records do not keep".to_owned());
         }
-        // The `window_time` of another job's result is its timestamp, and no field.
+        // In another job's results, `window_time` is the record's timestamp and not a field.
         let field = time.field.as_ref();
         let Some(field) = field.filter(|it| it.text != "window_time" || !self.scan.has_results)
         else {
@@ -270,7 +272,8 @@ impl<'w> Writer<'w> {
     }
 
     fn in_group(&self, key: &Scalar, json: &str) -> Result<String, String> {
-        // 500 and "500" are equal, and so are two spellings of a time. But they are two groups.
+        // In untyped JSON, 500 equals "500", and two spellings of a time are equal, yet each is a
+        // group of its own. So such keys are compared by their JSON text.
         let has_any_type = !self.scan.schema.is_closed
             && self.scan.sources.iter().all(|it| it.format == Format::Json)
             && matches!(
@@ -309,13 +312,15 @@ impl<'w> Writer<'w> {
         }
     }
 
-    /// Prints the tree, since a spelling may have comments and lacks the statement's time zone.
+    /// Prints an expression as an operand. This uses the syntax tree, since the source text may
+    /// have comments and lacks the statement's time zone.
     fn operand(&self, expression: &Scalar) -> Result<String, String> {
         let tree = self.renamed(expression).operand();
         printed(&tree.map_err(|error| error.reason)?)
     }
 
-    /// Names the columns without the job's alias. A field with the table's name gets that twice.
+    /// Rewrites column names without the job's alias. A field named like the table is qualified by
+    /// it.
     fn renamed(&self, expression: &Scalar) -> Scalar {
         let renamed = expression.with_columns(&mut |name| match self.selection.scan.column(name) {
             ColumnRef::Of(at, origin) => reference(&self.table, at, &origin, name),
@@ -325,7 +330,8 @@ impl<'w> Writer<'w> {
     }
 }
 
-/// The parser prints a quote as it is if a backslash or another quote precedes it in a string.
+/// Prints `tree` as SQL, and fails if the text would parse differently. The parser's printer does
+/// not escape a quote that follows a backslash or another quote in a string.
 fn printed(tree: &Expr) -> Result<String, String> {
     let text = Text::at_top().with_text(tree.to_string());
     let is_doubtful = text.text.contains("''") || text.text.contains("\\'");
@@ -335,8 +341,8 @@ fn printed(tree: &Expr) -> Result<String, String> {
     }
 }
 
-/// A job reads `hour(t)` in the format and zone of its time field, and a query does not. The zone
-/// of a statement is a part of its expressions.
+/// Fails if an expression such as `hour(t)` uses a time field with a format or zone, which a job
+/// applies and a query does not. A statement's own zone is already part of its expressions.
 fn check_uses_of_time(selection: &Selection<'_>, time: &TimeSource) -> Result<(), String> {
     let has_settings = time.format.is_some() || time.time_zone.is_some();
     let Some(field) = time.field.as_ref().filter(|_| has_settings) else {
@@ -358,7 +364,8 @@ fn check_uses_of_time(selection: &Selection<'_>, time: &TimeSource) -> Result<()
     Ok(())
 }
 
-/// Of an hour that the clocks show twice, a job takes the first and a query the second.
+/// A note for the user if a bound of `times` is near an hour that repeats when the clocks go back.
+/// A job takes the first of the two hours, and a query the second.
 fn repeated_hour(time: &TimeSource, times: &Range<i64>) -> Option<String> {
     let name = time.time_zone.as_deref().filter(|_| time.field.is_some())?;
     let zone = find_zone(name)?;

@@ -1,5 +1,5 @@
-//! Makes a query read the topics of some scans as their job does: by a format, or by CREATE TABLE
-//! if they have declared types or other options.
+//! Makes a query read topics in the same way as the job's scans: through a format setting, or
+//! through CREATE TABLE if they have declared types or other options.
 
 use serde_json::json;
 use streamgauge_common::declared::DeclaredType;
@@ -15,14 +15,15 @@ use crate::adhoc::JobSources;
 pub(super) struct Table {
     /// The statements before the SELECT.
     pub script: String,
-    /// As in a declaration.
+    /// The value format of the topics, written as in a declaration.
     pub format: Option<String>,
-    /// For each scan, the table of each of its topics.
+    /// For each scan, the table name of each of its topics.
     pub names: Vec<Vec<String>>,
     pub sources: JobSources,
 }
 
-/// `passes_sources` says that the query is run with [`Table::sources`].
+/// Declares the tables of `scans`. `passes_sources` is true if the query runs with
+/// [`Table::sources`].
 pub(super) fn declare<'s>(
     scans: impl Iterator<Item = &'s Scan>,
     passes_sources: bool,
@@ -73,7 +74,7 @@ fn sources(scan: &Scan) -> impl Iterator<Item = &Source> {
     scan.sources.iter().chain(discovered)
 }
 
-/// One line of YAML.
+/// Writes `format` as one line of YAML.
 fn format_text(format: &Format) -> String {
     let typed = |(name, kind): &(String, CsvType)| {
         let kind = CSV_TYPES.iter().find(|(_, known)| known == kind);

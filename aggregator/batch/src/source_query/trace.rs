@@ -1,4 +1,4 @@
-//! Follows a value from the results of a job down to the scans whose records it is made of.
+//! Traces a value in a job's results down to the scans whose records it was computed from.
 
 use std::ops::Range;
 
@@ -11,9 +11,9 @@ use streamgauge_logical_plan::logical::{
     Scalar,
 };
 
-/// The most paths from a value to a scan: its aggregates, times the parts of a union.
+/// The maximum number of paths from a value to a scan: its aggregates times the union branches.
 const SELECTIONS_MAX: usize = 128;
-/// The aggregates whose value is best explained by their largest arguments.
+/// The aggregates for which the query lists the records with the largest arguments first.
 const OF_LARGEST: [&str; 7] = [
     "max",
     "avg",
@@ -24,26 +24,26 @@ const OF_LARGEST: [&str; 7] = [
     "approx_percentile",
 ];
 
-/// Some rows of a relation. All expressions are over that relation.
+/// A subset of a relation's rows. All expressions refer to that relation's columns.
 #[derive(Clone)]
 pub struct Selection<'p> {
-    /// The relation, which in the end is a scan.
+    /// The relation that the trace has reached. It is a scan once the trace is complete.
     pub scan: &'p Relation,
-    /// Event times.
+    /// The event-time range of the selected rows.
     pub times: Range<i64>,
     /// The job's conditions, in the order in which it applies them.
     pub conditions: Vec<Scalar>,
-    /// Each key, with the JSON text of its value.
+    /// Each grouping key, with the JSON text of its value.
     pub group: Vec<(Scalar, String)>,
-    /// The conditions of the aggregates.
+    /// The filter conditions of the aggregate calls.
     pub filters: Vec<Scalar>,
-    /// The same as the job spells them.
+    /// The text of `filters`, as written in the job.
     pub filter: Option<String>,
-    /// The rows with the largest values of this come first.
+    /// The expression to sort the rows by, in descending order.
     pub order: Option<Scalar>,
-    /// The job's deduplication, if a query can repeat it.
+    /// The job's deduplication, if a query can reproduce it.
     pub distinct: Option<Deduplication>,
-    /// True if the job has one that a query cannot repeat.
+    /// True if the job has a deduplication that a query cannot reproduce.
     pub has_duplicates: bool,
     pub notes: Vec<String>,
     /// The columns that the value is computed from.
@@ -56,22 +56,23 @@ pub struct Deduplication {
     pub keys: Vec<Scalar>,
     pub within_ms: Option<i64>,
     pub passes_nulls: bool,
-    /// True if it keeps the earliest record, and not the first to arrive.
+    /// True if deduplication keeps the record with the earliest event time, not the first to
+    /// arrive.
     pub is_sorted: bool,
-    /// So many of the last conditions apply after it.
+    /// How many of the selection's last `conditions` apply after the deduplication.
     pub later_conditions: usize,
 }
 
-/// What lies between a relation and the results.
+/// Which operators lie between the traced relation and the job's results.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Level {
     /// No aggregation.
     Results,
-    /// An aggregation by the bounds of windows that its input has formed.
+    /// An aggregation that groups by the bounds of windows assigned by its input.
     Windows,
-    /// An aggregation that forms windows.
+    /// An aggregation that assigns its own windows.
     Records,
-    /// Also a union, whose parts must all have the same filters.
+    /// An aggregation over a union, whose branches must all have the same filters.
     Union,
 }
 
@@ -116,14 +117,14 @@ pub(super) fn selections<'p>(
 }
 
 impl<'p> Selection<'p> {
-    /// The rows of the operator's inputs that lead to these.
+    /// Traces one operator down: returns the selections of its inputs that produce these rows.
     fn below(mut self) -> Result<Vec<Selection<'p>>, String> {
         let (relation, is_result) = (self.scan, self.level == Level::Results);
         let refuse = |what: &str| Err(format!("the job {what}"));
         match &relation.operator {
             Operator::Aggregate(aggregate) => return self.aggregated(aggregate),
             Operator::Union if !is_result => self.level = Level::Union,
-            // The result exists, so it has passed the filters above its aggregation.
+            // Ignore filters above the aggregation: the result exists, so it has passed them.
             Operator::Filter(_) | Operator::Rank(_) | Operator::Fill(_) if is_result => {}
             Operator::Filter(condition) => self.conditions.insert(0, condition.clone()),
             Operator::Over(over) if is_result => self.take_arguments(over),
@@ -155,7 +156,8 @@ impl<'p> Selection<'p> {
 
     fn deduplicated(mut self, distinct: &Distinct) -> Result<Vec<Selection<'p>>, String> {
         let input = self.scan.inputs.first().ok_or("the job has no source")?;
-        // The row number is always 1, and the result exists, so a condition on it alone is true.
+        // Drop conditions on the row number alone. It is always 1 and the result exists, so they
+        // hold.
         let is_number = |it: &Scalar| {
             distinct.column.is_some() && self.scan.column(it).name() == distinct.column.as_deref()
         };
@@ -174,7 +176,7 @@ impl<'p> Selection<'p> {
         Ok(vec![below])
     }
 
-    /// Gives up a deduplication that a flat query cannot repeat.
+    /// Drops the deduplication, which a flat query cannot reproduce, and adds a note about that.
     pub fn keep_duplicates(&mut self) {
         if self.distinct.take().is_some() {
             self.has_duplicates = true;
@@ -208,7 +210,8 @@ impl<'p> Selection<'p> {
         }
     }
 
-    /// A selection for each aggregate of the value, and one for the whole group.
+    /// Traces through an aggregation: one selection per aggregate call, and one for the whole
+    /// group.
     fn aggregated(mut self, aggregate: &Aggregate) -> Result<Vec<Selection<'p>>, String> {
         if aggregate.firing == Firing::Continuous {
             return Err("the job aggregates without a window".to_owned());
@@ -262,7 +265,8 @@ impl<'p> Selection<'p> {
         self
     }
 
-    /// Rewrites all expressions for an input of the relation.
+    /// Moves the selection down to `input`, and rewrites all its expressions in terms of that
+    /// input.
     fn lowered(mut self, input: &'p Relation) -> Result<Selection<'p>, String> {
         let relation = std::mem::replace(&mut self.scan, input);
         if let Operator::Filter(_) | Operator::Sort(_) = relation.operator {
@@ -296,7 +300,8 @@ impl<'p> Selection<'p> {
     }
 }
 
-/// `None` if the relation computes one of the expression's columns from several rows.
+/// Rewrites an expression over `relation` in terms of `input`. `None` if the relation computes one
+/// of the expression's columns from several rows.
 fn lowered(relation: &Relation, input: &Relation, expression: &Scalar) -> Option<Scalar> {
     expression.with_columns(&mut |name| {
         let column = relation.column(name);
@@ -313,7 +318,7 @@ fn lowered(relation: &Relation, input: &Relation, expression: &Scalar) -> Option
     })
 }
 
-/// Like [`Relation::name_of`], also for a header.
+/// Like [`Relation::name_of`], but also supports record headers.
 pub(super) fn reference(
     relation: &Relation,
     input: usize,
@@ -339,7 +344,7 @@ fn inner_times(aggregate: &Aggregate, times: &Range<i64>) -> Option<Range<i64>> 
     Some(start_at(times.start)?..start_at(times.end)?)
 }
 
-/// The calls of aggregates in these columns and in those that they use, from left to right.
+/// The aggregate calls in the named columns and in the columns that they use, from left to right.
 fn calls(aggregate: &Aggregate, names: impl Iterator<Item = String>) -> Vec<Scalar> {
     fn visit(aggregate: &Aggregate, name: &str, seen: &mut Vec<String>, calls: &mut Vec<Scalar>) {
         let column = aggregate.columns.iter().find(|it| it.name == name);
@@ -359,7 +364,7 @@ fn calls(aggregate: &Aggregate, names: impl Iterator<Item = String>) -> Vec<Scal
     calls
 }
 
-/// The condition that an aggregate has in its argument, as `sum(CASE WHEN c THEN 1 END)` has.
+/// Extracts the condition in an aggregate's argument, such as `c` in `sum(CASE WHEN c THEN 1 END)`.
 fn condition_in(function: &str, argument: &Scalar) -> Option<Scalar> {
     if function == "count_if" {
         return Some(argument.clone());

@@ -19,9 +19,9 @@ use crate::documents::in_lines;
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
-/// Declares a job that differs from a known one only in its bindings.
+/// A function that compiles a known job again with different bindings.
 type Declare<'d> = &'d dyn Fn(&StoredJob) -> Result<Declared, CompileFailure>;
-/// Alert rules have no plan.
+/// A declaration and its plan. Alert rules have no plan.
 type Declared = (Arc<Declaration>, Option<Arc<Plan>>);
 
 fn from_catalogue(stored: &StoredJob) -> Result<Declared, CompileFailure> {
@@ -32,8 +32,8 @@ fn from_catalogue(stored: &StoredJob) -> Result<Declared, CompileFailure> {
     ))
 }
 
-/// The declaration as a broker would [`bind`] it now, or without `topics` [`rebind`] it. This also
-/// takes that of an ad hoc query.
+/// Returns the declaration as a broker would [`bind`] it, or [`rebind`] it if `topics` is `None`.
+/// This also accepts the declaration of an ad hoc query.
 pub fn bound(
     job: &Declaration,
     topics: Option<&[String]>,
@@ -60,8 +60,8 @@ pub fn bound(
     }
 }
 
-/// The job with the bindings for a new version. `topics` are all that exist. A job with validation
-/// errors gets none.
+/// Returns the job with the bindings for a new version. `topics` are all existing topics. A job
+/// with validation errors gets no bindings.
 pub fn bind<'t>(
     stored: &StoredJob,
     topics: impl Iterator<Item = &'t str> + Clone,
@@ -95,7 +95,7 @@ fn bind_by<'t>(
     rebind_by(declare, &stored.with_bindings(bindings), find)
 }
 
-/// `old` with the text `new`, if the job then continues with its state.
+/// Returns `old` with the text `new` and the same bindings, if the job can keep its state.
 pub fn with_bindings_of(
     topic: &str,
     old: &StoredJob,
@@ -105,21 +105,21 @@ pub fn with_bindings_of(
     let bound = old.with_text(new);
     let keeps_state =
         *old == bound || parts_for_new_version(topic, old, &bound, partitions).is_empty();
-    // A pattern that is written differently has no binding yet.
+    // The topic patterns must be unchanged too, since a rewritten pattern has no binding yet.
     let patterns = |job| catalogue::declaration(job).map(|job| job.topic_patterns().join("\n"));
     (keeps_state && patterns(old) == patterns(&bound)).then_some(bound)
 }
 
-/// Lets retention delete the expired rows of a version, if no tombstone deletes them. See
-/// [`Plan::result_retention_ms`].
+/// Sets the binding that lets retention delete a version's expired rows, if no tombstone deletes
+/// them. See [`Plan::result_retention_ms`].
 pub fn with_retention(mut stored: StoredJob) -> StoredJob {
     let tree = catalogue::plan(&stored).and_then(|plan| plan.tree.clone());
     stored.bindings.retention = tree.is_some_and(|tree| tree.undeleted_rows_ms().is_some());
     stored
 }
 
-/// Lets late records revise the results of a new version, unless it declares a duration of
-/// lateness. If it sorts by time, it waits 5 s for its first results.
+/// Applies the default bindings of a new version. Late records revise its results, unless it
+/// declares a lateness duration. If it sorts by time, it waits 5 s before its first results.
 pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> StoredJob {
     let mut stored = match with_floor(&stored, true, find) {
         Ok(Some(revising)) => with_default_bound(revising),
@@ -129,7 +129,7 @@ pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> 
     let reads_results = |plan: Arc<Plan>| {
         plan.has_floor() && (plan.is_nested() || Changelog::of(&plan.source.topic, find).is_some())
     };
-    // Packing needs one event time for each key. Single rows and declared keys may have several.
+    // Packed results need one event time per key. Single rows and declared keys may have several.
     let has_declared_key = |topic: &String| {
         let origin = Changelog::of(topic, find).and_then(|it| writer_of(&find(it.chain.first()?)));
         origin.is_some_and(|it| it.plan().is_some_and(|plan| plan.updates_declared_key()))
@@ -140,8 +140,8 @@ pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> 
     stored
 }
 
-/// Refuses a new version that would drop late records, though it declares no `allowed_lateness`.
-/// Takes the result of [`with_defaults`].
+/// Rejects a new version that would drop late records without declaring `allowed_lateness`.
+/// `stored` must be the result of [`with_defaults`].
 pub fn check_lateness(
     stored: &StoredJob,
     find: &impl Fn(&str) -> SourceTopic,
@@ -171,7 +171,7 @@ pub fn check_lateness(
     }
 }
 
-/// A [`bound`] declaration as a new version has it. That of an ad hoc query stays as it is.
+/// Applies a new version's defaults to a [`bound`] declaration. An ad hoc query is left unchanged.
 pub fn declared_with_defaults(
     job: Declaration,
     find: &impl Fn(&str) -> SourceTopic,
@@ -180,7 +180,7 @@ pub fn declared_with_defaults(
         return job;
     }
     let stored = with_defaults(job.stored(), find);
-    // The declaration knows its place in its file, which the catalogue's does not.
+    // Prefer the given declaration: unlike the catalogue's, it has its position in the source file.
     match catalogue::declaration(&stored).filter(|_| stored.bindings.revises_rows) {
         Some(revising) => Arc::unwrap_or_clone(revising),
         None => Declaration {
@@ -190,7 +190,7 @@ pub fn declared_with_defaults(
     }
 }
 
-/// The part of [`with_defaults`] that the last release can run.
+/// Applies only the part of [`with_defaults`] that brokers at `metadata.version` 34 can run.
 pub fn with_defaults_of_level_34(
     stored: StoredJob,
     find: &impl Fn(&str) -> SourceTopic,
@@ -199,7 +199,8 @@ pub fn with_defaults_of_level_34(
     with_default_bound(with_floor.unwrap_or(stored))
 }
 
-/// The job with `allowed_lateness: 0s`, if it drops late records and a new one would not.
+/// Returns the job with an explicit `allowed_lateness: 0s`, if it drops late records and a new job
+/// with the same text would not.
 pub fn with_stated_lateness(
     stored: &StoredJob,
     find: &impl Fn(&str) -> SourceTopic,
@@ -214,6 +215,7 @@ pub fn with_stated_lateness(
     (catalogue::plan(&stated)?.state_text() == old.state_text()).then_some(stated)
 }
 
+/// Returns the job with the bindings that let late records revise its results down to a floor.
 /// `None` if the job needs no floor, declares that it has none, or cannot have one.
 fn with_floor(
     stored: &StoredJob,
@@ -236,14 +238,14 @@ fn with_floor(
     bindings.auto_lateness |= job.lateness == DeclaredLateness::Omitted;
     bindings.revises_rows |= revises_rows;
     let mut bound = stored.with_bindings(bindings);
-    // The operators may now take the revisions of another job's results.
+    // Bind again, since with a floor the operators may accept revisions of another job's results.
     if plan.final_operator().is_some() || revises_rows {
         bound = rebind(&bound, find)?;
     }
     let Some(new) = from_catalogue(&bound).map_err(|it| it.to_string())?.1 else {
         return Ok(None);
     };
-    // A projection that takes revised windows already keeps their keys.
+    // A projection over revised windows keeps their keys, so it needs no row ids.
     let needs_ids = stored.bindings.results.is_empty() || reads_row_ids(job, find);
     let is_needed = !revises_rows
         || plan.final_operator().is_some()
@@ -266,7 +268,7 @@ fn with_default_bound(mut stored: StoredJob) -> StoredJob {
     stored
 }
 
-/// Decides anew which sources have upserts. Patterns keep their topics.
+/// Decides again which sources are read as upserts. Topic patterns keep their matched topics.
 pub fn rebind(
     stored: &StoredJob,
     find: &impl Fn(&str) -> SourceTopic,
@@ -293,8 +295,8 @@ fn rebind_by(
         |stored: &StoredJob| declare(stored).map(|it| it.1.unwrap_or_else(|| before.clone()));
     let sources = || job.sources().map(|source| source.topic.clone());
     bindings.tables = sources().filter(|topic| is_table(topic, find)).collect();
-    // A total over all versions of a key would change with each compaction. A counter needs
-    // the versions, since they are its readings.
+    // Read compacted topics as tables, since a total over all versions of a key would change with
+    // each compaction. Counters are exempt, since the versions are their readings.
     if before.writes_table()
         && !before.has_counters()
         && stored.state_format.has_level_35_defaults()
@@ -316,8 +318,9 @@ fn rebind_by(
             (with_tables, plan)
         }
     };
-    // Rollups and filters have a step of their own for results; see `Plan::with_upserts`.
-    // The declared key of a join need not be unique, so it could not name the pair to retract.
+    // Rollups and filters read revised results through `Plan::with_upserts`, without this binding.
+    // A join with a declared key is left out too: the key need not be unique, so it cannot identify
+    // the pair to retract.
     let is_nested = plan.is_nested() || job.revises_rows();
     let takes_any = is_nested && !plan.can_take_upserts()
         || plan.writes_table()
@@ -337,8 +340,8 @@ fn rebind_by(
         bindings.rows = sources().filter(|it| has_row_ids(it, find)).collect();
     }
     if !bindings.results.is_empty() {
-        // A query that cannot take revisions appends them, with a warning. So does a join that
-        // could never forget a result.
+        // Keep the binding only if the query can handle revisions, and a join's state stays
+        // bounded. Otherwise the job appends the revisions, with a warning.
         let with_results = stored.with_bindings(bindings.clone());
         if let Ok(revising) = compile(&with_results)
             && revising.state_text() != plan.state_text()
@@ -353,7 +356,7 @@ fn rebind_by(
     })
 }
 
-/// A source that is a table, but whose records the job adds up because it was bound earlier.
+/// Finds a source that is a table, but that the job reads as a stream because of an older binding.
 pub fn appended_table(
     plan: &Plan,
     stored: &StoredJob,
@@ -372,7 +375,7 @@ pub fn appended_table(
     (!is_same).then_some(first)
 }
 
-/// True if the job reads a derived topic as a table.
+/// True if the job is bound to read a derived or compacted topic as a table.
 pub fn has_tables(stored: &StoredJob) -> bool {
     !stored.bindings.tables.is_empty()
 }

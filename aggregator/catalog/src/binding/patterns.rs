@@ -15,7 +15,7 @@ pub fn has_patterns(job: &StoredJob) -> bool {
     !job.bindings.patterns.is_empty()
 }
 
-/// Says what a bound job waits for, if one of its patterns has no topic yet.
+/// A message for the user if one of a bound job's patterns matches no topic yet.
 pub fn unmatched_pattern(job: &StoredJob) -> Option<String> {
     let mut patterns = job.bindings.patterns.iter();
     let (pattern, _) = patterns.find(|(_, topics)| topics.is_empty())?;
@@ -34,7 +34,7 @@ pub fn unread_topics<'t>(
     unread.flat_map(|(_, topics)| topics).collect()
 }
 
-/// A bound job with as many of these topics as it can read without losing its state.
+/// Binds as many newly matching `topics` to a job as it can read without losing its state.
 pub fn discover(
     job: &Declaration,
     topics: &[String],
@@ -45,7 +45,7 @@ pub fn discover(
     for (pattern, mut unread) in unread_by_pattern(job, topics.iter().map(String::as_str), find) {
         let scans = scans_of(job, &pattern);
         let is_first_match = bindings.patterns.get(&pattern).is_none_or(Vec::is_empty);
-        // The first topic takes the place of the placeholder.
+        // A pattern's first topic replaces its placeholder input, so do not count the placeholder.
         inputs -= scans.len() * usize::from(is_first_match);
         unread.retain(|topic| is_first_match || is_stream(&scans, topic, find));
         unread.truncate(INPUTS_MAX.saturating_sub(inputs) / scans.len().max(1));
@@ -59,7 +59,7 @@ pub fn discover(
         }
     }
     let mut stored = job.stored().with_bindings(bindings);
-    // The job has waited until now, so it has no state.
+    // Rebinding is safe: the job was waiting for a first match, so it has no state.
     if has_first_match {
         stored = rebind(&stored, find)?;
     }
@@ -68,8 +68,8 @@ pub fn discover(
     Ok(stored)
 }
 
-/// A warning for each pattern that matches topics which the job does not read. It names none of
-/// them, since its reader may not be allowed to see them.
+/// Returns a warning for each pattern that matches topics which the job does not read. The warning
+/// omits their names, since its reader may not be authorized to see them.
 pub fn pattern_warnings<'t>(
     job: &Declaration,
     topics: impl Iterator<Item = &'t str> + Clone,
@@ -118,8 +118,8 @@ fn scans_of<'j>(job: &'j Declaration, pattern: &str) -> Vec<&'j Scan> {
     scans.filter(has_pattern).collect()
 }
 
-/// True if the scans would append the records of the topic. A changelog needs an operator of its
-/// own, which would renumber the state of the others.
+/// True if the scans would read the topic as an append-only stream. A changelog needs an extra
+/// operator, which would renumber the state of the other operators.
 fn is_stream(scans: &[&Scan], topic: &str, find: &impl Fn(&str) -> SourceTopic) -> bool {
     let has_upserts = is_table(topic, find) || Changelog::of(topic, find).is_some();
     scans.iter().all(|scan| {
@@ -127,8 +127,7 @@ fn is_stream(scans: &[&Scan], topic: &str, find: &impl Fn(&str) -> SourceTopic) 
     })
 }
 
-/// The topics whose whole names match, in the order of their names, except those that would make
-/// a cycle.
+/// The topics whose whole names match `pattern`, sorted, except those that would form a cycle.
 pub(super) fn matching<'t>(
     job: &Declaration,
     pattern: &str,

@@ -1,9 +1,9 @@
 //! The catalogue of jobs: one [`Definition`] for each stored job, which is parsed and compiled at
 //! most once.
 //!
-//! A definition depends on nothing but its [`StoredJob`], so that is the key, and it is never
-//! stale. It lives as long as somebody holds it. A broker's metadata image holds those of all
-//! versions of its jobs. The catalogue itself holds only the newest few, for texts that are being
+//! A definition depends only on its [`StoredJob`], which is its key, so it never goes stale. It
+//! lives as long as it is referenced. A broker's metadata image references the definitions of all
+//! job versions. The catalogue itself keeps only the newest few alive, for texts that are being
 //! validated.
 
 use std::any::Any;
@@ -17,11 +17,12 @@ use streamgauge_physical_plan::plan::Plan;
 
 use crate::documents::{CompileFailure, FILE_NAME, in_lines, parse_with_plans};
 
-/// Bounds of the definitions that nobody holds. A definition is many times as large as its text.
+/// Limits on the recent definitions that the catalogue keeps alive. Each is many times its text's
+/// size.
 const NEWEST_MAX: usize = 48;
 const NEWEST_TEXT_BYTES_MAX: usize = 48 << 10;
-/// A definition keeps this many views of all types, and evicts the least recently used. Rules have
-/// one for each version of their source.
+/// The size of a definition's LRU cache of views, across all types. Alert rules have one view for
+/// each version of their source.
 const VIEWS_MAX: usize = 8;
 
 static CATALOGUE: LazyLock<Mutex<Catalogue>> = LazyLock::new(Mutex::default);
@@ -31,16 +32,16 @@ static CATALOGUE: LazyLock<Mutex<Catalogue>> = LazyLock::new(Mutex::default);
 #[allow(clippy::large_enum_variant, reason = "none is kept")]
 pub enum SourceTopic {
     Missing,
-    /// No aggregation makes it.
+    /// The topic exists, and no job writes it.
     Plain,
     /// Like `Plain`, and its `cleanup.policy` has `compact`.
     Compacted,
-    /// This job writes it.
+    /// The topic holds the results of this job.
     Derived(StoredJob),
 }
 
 impl SourceTopic {
-    /// A topic that exists, with the job that writes it.
+    /// The state of an existing topic, given the job that writes it, if any.
     pub fn of(job: Option<impl Into<StoredJob>>) -> SourceTopic {
         let job = job.map(Into::into).filter(|it| !it.text.trim().is_empty());
         job.map_or(SourceTopic::Plain, SourceTopic::Derived)
@@ -64,8 +65,8 @@ pub fn plan(job: impl Into<StoredJob>) -> Option<Arc<Plan>> {
     Definition::of(job).plan().cloned()
 }
 
-/// The plan of a job, only for inspection. A declaration that is not the catalogue's own, such as
-/// one from a submitted file, is compiled.
+/// The plan of a job, for inspection only. A declaration that is not from the catalogue, such as
+/// one from a submitted file, is compiled on each call.
 pub fn plan_of(job: &Declaration) -> Result<Arc<Plan>, Vec<Diagnostic>> {
     let known = lock(&CATALOGUE).get(&job.stored());
     let compiled = known
@@ -86,11 +87,11 @@ pub fn writer_of(topic: &SourceTopic) -> Option<Arc<Definition>> {
     }
 }
 
-/// A version of a job: its stored record, and all that follows from it.
+/// A version of a job: its stored record, and everything that is compiled or derived from it.
 pub struct Definition {
     pub stored: StoredJob,
     compiled: OnceLock<Result<Compiled, CompileFailure>>,
-    /// The most recently used comes first.
+    /// The cached views, the most recently used first.
     views: Mutex<VecDeque<Arc<View>>>,
 }
 
@@ -102,18 +103,20 @@ struct Compiled {
 /// See [`Definition::view`].
 struct View {
     value: Arc<dyn Any + Send + Sync>,
-    /// The topics that were looked up for the value, in that order and as they were then.
+    /// The topics that were looked up to compute `value`, in lookup order, with their state at the
+    /// time.
     sources: Vec<(String, SourceTopic)>,
 }
 
 impl Definition {
-    /// Parses nothing yet, so it is cheap enough to call under a lock.
+    /// The shared definition of `job`. Parsing is lazy, so this is cheap enough to call under a
+    /// lock.
     pub fn of(job: impl Into<StoredJob>) -> Arc<Definition> {
         let job = job.into();
         lock(&CATALOGUE).get_or_insert(job)
     }
 
-    /// The error has a line for each validation error.
+    /// The job's declaration, parsed on first use. The error has one line per validation error.
     pub fn declaration(&self) -> Result<&Arc<Declaration>, CompileFailure> {
         let compiled = self.compiled().as_ref();
         compiled.map(|it| &it.declaration).map_err(Clone::clone)
@@ -130,8 +133,8 @@ impl Definition {
         self.compiled().as_ref().ok()?.plan.as_ref()
     }
 
-    /// A plan to run. A plan that caches schemas is compiled again, since the brokers of one
-    /// process may have different registries.
+    /// A plan for execution. A plan that caches schemas is compiled again instead of cloned, since
+    /// brokers in one process may use different registries.
     pub(crate) fn own_plan(&self) -> Option<Plan> {
         let has_schemas = |source: &Source| {
             let mut formats = source.key_format.iter().chain([&source.format]);
@@ -148,16 +151,17 @@ impl Definition {
         }
     }
 
-    /// A value that depends on this job and on the topics that `make` looks up, such as the plan of
-    /// alert rules. It is made again when one of these topics has changed, or if `fits` rejects it.
-    /// Two threads may each make one, and a view may be evicted, so its identity is not stable.
+    /// Returns a cached value that depends on this job and on the topics that `make` looks up, such
+    /// as the plan of alert rules. It is recomputed if one of these topics has changed, or if
+    /// `fits` rejects it. Its identity is not stable: two threads may each compute it, and it may
+    /// be evicted.
     pub fn view<T: Any + Send + Sync>(
         &self,
         find: &dyn Fn(&str) -> SourceTopic,
         fits: impl Fn(&T) -> bool,
         make: impl FnOnce(&dyn Fn(&str) -> SourceTopic) -> T,
     ) -> Arc<T> {
-        // Each topic is looked up once, so that the caller sees the topics that the value has.
+        // Look up each topic only once, so that the caller and the value see the same topic states.
         let (found, used) = (RefCell::default(), RefCell::default());
         let find = |name: &str| remembered(&found, name, find);
         let known = lock(&self.views).clone();
@@ -195,7 +199,7 @@ impl Definition {
     }
 }
 
-/// Looks a topic up unless `known` has it, and adds it there.
+/// Looks up a topic with `find`, and caches the result in `known`.
 fn remembered(
     known: &RefCell<Vec<(String, SourceTopic)>>,
     name: &str,

@@ -1,6 +1,6 @@
-//! How a reset of rows deletes all rows of the earlier versions.
+//! How a reset of a job that writes rows deletes the rows of its earlier versions.
 //!
-//! A table is recomputed into a *staging topic*, while the old version goes on writing:
+//! A table is recomputed into a *staging topic*, while the old version keeps writing:
 //!
 //! 1. [`HandoverPhase::CatchUp`](super::HandoverPhase): the new version reads to the end of its
 //!    sources. The old one then ends.
@@ -9,7 +9,8 @@
 //!    derived topic, and deletes the other keys there. From the next epoch on, it writes to the
 //!    derived topic itself.
 //!
-//! For any other rows, the old version ends first, and the new one deletes them before it reads.
+//! For any other rows, the old version ends first, and the new one deletes them before it starts to
+//! read.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,13 +24,13 @@ pub enum Clearing {
     None,
     /// Each key gets a tombstone.
     Tombstones,
-    /// The log's start moves past the rows, since no tombstone can delete them.
+    /// The log start offset is advanced past the rows, since no tombstone can delete them.
     LogStart,
-    /// The rows of the staging topic replace them.
+    /// The rows of the staging topic replace the earlier rows.
     Staged,
 }
 
-/// The stored form. Earlier releases have only the first flag.
+/// The serialized form of `Clearing`. Earlier releases have only `clears_topic`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Flags {
@@ -75,14 +76,14 @@ impl Version {
         self.clearing == Clearing::LogStart
     }
 
-    /// Call this before the version is added.
+    /// Sets how the earlier rows are deleted. Call this before the version is added.
     pub fn set_clearing(&mut self, clearing: Clearing) {
         self.clearing = clearing;
         let reports_end = matches!(clearing, Clearing::LogStart | Clearing::Staged);
         self.recomputation = reports_end.then(Recomputation::default);
     }
 
-    /// Clears by [`Clearing::Staged`] if a table is recomputed, and otherwise by tombstones.
+    /// Chooses [`Clearing::Staged`] if a table is recomputed, and tombstones otherwise.
     pub fn clear_keys(&mut self, earlier: &Versions) {
         let is_table =
             |it: &Version| catalogue::plan(&it.declaration).is_some_and(|it| it.maintains_table());
@@ -121,7 +122,8 @@ impl Version {
         self.recomputation.is_some_and(|it| it.moves_keys)
     }
 
-    /// The new epoch restarts the version, which writes the rows that it has held back.
+    /// Records that the version has caught up. The new epoch restarts it, so that it writes the
+    /// rows that it has held back.
     pub(super) fn note_caught_up(&mut self) {
         if let Some(recomputation) = &mut self.recomputation {
             recomputation.has_caught_up = true;

@@ -1,6 +1,6 @@
-//! Moves a job from an earlier state format to the current one, where its state allows that.
+//! Migrates a job from an earlier state format to the current one, if its state allows that.
 //!
-//! The sources may have lost the records behind the state, so nothing is computed again. Either
+//! Nothing is recomputed, since the sources may no longer have the records behind the state. Either
 //! both plans have the same state, or a new version takes over at a cut that no result spans.
 
 use std::collections::BTreeSet;
@@ -24,20 +24,21 @@ const MISREADS_FIELD: &str = "it takes a field that has the name of its table fo
 
 const MISREAD: &str = "its query was misread, and its results may be wrong";
 
-/// How a version gets to the current planner.
+/// How a version migrates to the current planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Migration {
-    /// The version goes on with its state, and only gets the current format.
+    /// The version keeps its state, and is only marked with the current format.
     InPlace,
     /// A new version takes over at a cut. It reads the job's tables again, so the caller must check
     /// that these have lost no records.
     Cutover,
-    /// Only a reset moves the job, for this reason.
+    /// Only a reset can migrate the job, for the given reason.
     Impossible(&'static str),
 }
 
 impl Migration {
-    /// Names the expressions of a declaration that its planner misreads, if that is the obstacle.
+    /// Lists the expressions that the declaration's planner misreads, if they prevent the
+    /// migration.
     pub fn misread_expressions(self, declaration: &StoredJob) -> Vec<String> {
         let job = (self == Migration::Impossible(MISREAD)).then(|| parse(declaration).ok());
         let all = job.flatten().into_iter().flat_map(|job| job.misread);
@@ -45,8 +46,8 @@ impl Migration {
             .collect()
     }
 
-    /// `None` if there is nothing to move: the version has the current planner, or cannot run.
-    /// `find` looks up its sources.
+    /// Decides how a version can migrate. `None` if it already has the current planner, or cannot
+    /// run. `find` looks up its sources.
     pub fn of(
         topic: &str,
         version: &Version,
@@ -65,7 +66,7 @@ impl Migration {
             if own == signature(StateFormat::LEVEL_34) {
                 return Some(Migration::InPlace);
             }
-            // A job that only lacks exact times stays as it is, and warns if its records need them.
+            // A job that only lacks exact times is not migrated. It warns if its records need them.
             return (own != signature(StateFormat::BOUND_NAMES))
                 .then_some(Migration::Impossible(MISREAD));
         }
@@ -74,7 +75,7 @@ impl Migration {
         }
         let compile = |job: &StoredJob| compile_skipping_rules(topic, job, find).ok();
         let old = compile(text)?;
-        // This reason comes first, since it is a warning about the results.
+        // Check this reason first, since it also warns that the results may be wrong.
         if old.has_corrected_keys() {
             return Some(Migration::Impossible(CORRECTED_KEY));
         }
@@ -122,7 +123,7 @@ pub fn fields(plan: &Plan) -> BTreeSet<String> {
         .collect()
 }
 
-/// Why the current planner can make other rows of the same records.
+/// Why the current planner may produce different rows from the same records, if it may.
 fn reads_otherwise(plan: &Plan) -> Option<&'static str> {
     let mut scans = plan.tree.iter().flat_map(|tree| &tree.scans);
     if scans.any(Scan::decodes_keys) {
@@ -150,7 +151,7 @@ fn obstacle(version: &Version, plan: &Plan) -> Option<&'static str> {
         () if plan.has_unbounded_state() => "its results depend on records of any age",
         () if plan.rules.is_some() => "its alerts depend on earlier results",
         () if takes_revisions => "its source may revise the rows in its state",
-        // Only the newest version learns of new topics.
+        // An old version would miss new topics, since only the newest version discovers them.
         () if has_patterns(text) => "a topic that is created during a cutover would be missed",
         () if plan.is_stateless() => return None,
         () if has_matches => "a match would affect the matches after a cutover",
@@ -171,8 +172,8 @@ fn obstacle(version: &Version, plan: &Plan) -> Option<&'static str> {
 }
 
 impl Versions {
-    /// Moves the only version, and returns the job's new declaration. A cutover takes a block of
-    /// producer ids from `producer_id` on.
+    /// Migrates the job's only version, and returns the new declaration. A cutover uses a block of
+    /// producer ids that starts at `producer_id`.
     pub fn migrate(&mut self, migration: Migration, producer_id: i64) -> Option<StoredJob> {
         let [only] = &self.list[..] else {
             return None;

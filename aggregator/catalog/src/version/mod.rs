@@ -1,25 +1,25 @@
-//! Versions of a job: how a declaration whose state means something else takes over.
+//! Job versions: how a new declaration takes over when it cannot reuse the running job's state.
 //!
-//! Each version runs like a job of its own, with an internal topic and producer ids, and all write
-//! to the same derived topic. The cluster's metadata holds the [`Versions`]. They give each version
-//! a [`HandoverPhase`], and move on when a version reports a [`Step`].
+//! Each version runs as a separate job, with its own internal topic and producer ids, and all write
+//! to the same derived topic. The cluster's metadata holds the [`Versions`], a state machine that
+//! assigns each version a [`HandoverPhase`], and advances when a version reports a [`Step`].
 //!
-//! **A change.** The old version stands still for a moment and names the [`Cut`]: its offsets, and
-//! the first start of a window after all that it has read. Both versions read on from there. Each
-//! writes its own windows, the new one only once the old one has *passed* the cut. When the old
-//! one's windows are closed, both stand still once more and agree on the offsets up to which the
-//! old one reads. So exactly one of them answers for each late record ([`Scope`]).
+//! **A change.** The old version pauses briefly and chooses the [`Cut`]: its offsets, and the first
+//! window start after everything that it has read. Both versions continue from there. Each writes
+//! its own windows, the new one only once the old one has *passed* the cut. When the old version's
+//! windows are closed, both pause again and agree on the offsets up to which the old one reads. So
+//! exactly one of them is responsible for each late record ([`Scope`]).
 //!
-//! **A reset.** The new version reads from an earlier [`Position`], while the old one goes on. It
-//! stays behind the old one, so its result is the last for each key. Once it has caught up, the old
-//! one ends, and its stale results are deleted (`recomputation.rs`).
+//! **A reset.** The new version reads from an earlier [`Position`], while the old one keeps
+//! running. It stays behind the old one, so its result is the last for each key. Once it has caught
+//! up, the old version ends, and its stale results are deleted (`recomputation.rs`).
 //!
-//! **A reset of rows.** Both versions would write the same keys, and neither could have the last
-//! word. So only one of them writes to the derived topic at a time (`clearing.rs`).
+//! **A reset of rows.** Both versions would write the same keys, in no defined order. So only one
+//! of them writes to the derived topic at a time (`clearing.rs`).
 //!
-//! **Epochs.** A version's epoch rises whenever its phase or scope changes. Its internal log says
-//! from where each epoch counts, and merge skips partials of earlier ones. So a broker that has not
-//! heard of a step can do no harm.
+//! **Epochs.** A version's epoch increases whenever its phase or scope changes. Its internal log
+//! records where each epoch begins, and merge skips the partials of earlier epochs. This fences a
+//! broker that has not yet learned of a step.
 
 mod clearing;
 pub mod cut;
@@ -48,23 +48,25 @@ pub use streamgauge_physical_plan::scope::{Bounds, Scope};
 /// The most versions of a job that run side by side.
 pub const VERSIONS_MAX: usize = 8;
 
-/// The most past resets that are remembered. Older ones count as a part of the next.
+/// The most past resets that are stored. Beyond that, the oldest is merged into the next one.
 const RESETS_MAX: usize = 8;
 
-/// The versions of a job that have work left.
+/// The active versions of a job, and the state machine of the handovers between them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
-    /// The oldest comes first. There is at least one.
+    /// The versions, oldest first. Never empty.
     list: Vec<Version>,
-    /// No number is used twice, because it names an internal topic.
+    /// The highest version number so far. Numbers are never reused, since they name internal
+    /// topics.
     last_number: u32,
-    /// True if results may have been replaced long after their time.
+    /// True if the job has been reset, so that results may have been replaced long after their
+    /// time.
     pub has_recomputed: bool,
-    /// True if versions have had different groups or windows. Resets from before level 33 have
-    /// then left the results of the earlier ones beside their own.
+    /// True if versions have had different groups or windows. In that case, resets from before
+    /// `metadata.version` 33 left the earlier versions' results beside their own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_changed_keys: bool,
-    /// The numbers of past resets, each with the time from which it has recomputed. Both ascend.
+    /// Past resets, as the version number and the time from which it recomputed. Both ascend.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     resets: Vec<(u32, i64)>,
     /// See [`Versions::had_several_writers`].
@@ -85,33 +87,33 @@ pub struct Version {
     pub declaration: StoredJob,
     /// The number of partitions of the derived topic to which the version writes.
     pub partitions: i32,
-    /// The first of its producer ids. The first version has those of the topic.
+    /// The first of the version's producer ids. `None` for a first version that uses the topic's.
     pub producer_id: Option<i64>,
     pub epoch: u64,
     pub begin: Begin,
-    /// The offsets that `latest` meant when the version was declared. Topics and partitions that
-    /// are missing here were created later.
+    /// The offsets that `latest` resolved to when the version was declared. Topics and partitions
+    /// that are missing here were created later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest: Option<Offsets>,
-    /// Set for alert rules and for resets.
+    /// When the version was declared. Set only for alert rules and for resets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<Declared>,
-    /// The ends of the topics that lead to the job when it was declared, if it has history.
+    /// The end offsets of the job's upstream topics when it was declared, if it has history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_ends: Option<Offsets>,
-    /// For a reset: the event time up to which the earlier versions have written their results.
-    /// Later incidents are no history, since nobody has been notified of them.
+    /// For a reset: the event time up to which the earlier versions wrote results. Later incidents
+    /// do not count as history, since no notification has been sent for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub written_to_ms: Option<i64>,
     /// The cut at which the next version takes over.
     pub end: Option<Cut>,
-    /// Set if the version takes the revisions of its source.
+    /// Set if the version reads its source as upserts, to apply revised results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Revisions>,
     #[serde(flatten)]
     clearing: Clearing,
-    /// True for a reset of windows whose source has replaced all its rows. No window lacks records
-    /// then, although the source's log does not begin at 0.
+    /// True for a reset of windows whose source has replaced all its rows. Every window is then
+    /// complete, although the source's log does not begin at offset 0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces_all_windows: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -122,31 +124,31 @@ pub struct Version {
     earlier: Vec<Earlier>,
 }
 
-/// Tells the incidents that a version finds in stored records from new ones.
+/// When a version was declared, which separates incidents in stored records from new incidents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Declared {
     pub at_ms: i64,
-    /// False if no topic that leads to the job had a record yet.
+    /// False if all upstream topics of the job were empty at that time.
     pub has_history: bool,
 }
 
-/// How a version reads a source with upserts. It is stored, not derived, because the state means
-/// something else without it.
+/// How a version reads a source with upserts. This is stored instead of derived, because the
+/// meaning of the version's state depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revisions {
     pub upserts: Upserts,
-    /// The version of the aggregation that made the upserts when this one was added. After a reset
-    /// with a higher number, this version's results are outdated.
+    /// The version number of the upstream aggregation when this version was added. An upstream
+    /// reset with a higher number makes this version's results outdated.
     pub origin_version: u32,
 }
 
-/// Where a version begins.
+/// Where in its sources a version starts to read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Begin {
-    /// The declaration says where.
+    /// At the position that the declaration specifies.
     Declared,
-    /// The version before has yet to name the cut.
+    /// At a cut that the previous version has not chosen yet.
     Pending,
     Cut(Cut),
     Reset(Position),
@@ -156,47 +158,49 @@ pub enum Begin {
 #[serde(rename_all = "kebab-case")]
 enum Stage {
     Running,
-    /// The version only revises its results.
+    /// The version has passed its cut, and only revises its existing results.
     Passed,
-    /// The version's windows take no more records.
+    /// The version's windows accept no more records.
     Closed,
-    /// The version stands at these offsets, and waits for those of its heir.
+    /// The version is paused at these offsets, and waits for the offsets of its successor (the
+    /// heir).
     Standing(Offsets),
     /// The version reads up to these offsets.
     Finishing(Offsets),
     Ending,
 }
 
-/// An earlier version that answers for the late records of its times.
+/// An earlier version that is still responsible for the late records in its time range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Earlier {
     number: u32,
     times: Range<i64>,
-    /// `None` until it is agreed.
+    /// The offsets up to which that version reads. `None` until the two versions have agreed on
+    /// them.
     reads_to: Option<Offsets>,
 }
 
-/// The next thing that a version has to do.
+/// What a version must do next in a handover.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant, reason = "a job has few versions")]
 pub enum HandoverPhase {
-    /// Run, for good.
+    /// Run normally, with nothing to report.
     Run,
-    /// Run behind the earlier versions, and report when they are reached.
+    /// Run behind the earlier versions, and report on catching up with them.
     CatchUp,
-    /// Stand still, and name the cut to this declaration.
+    /// Pause, and report the cut for the handover to this declaration.
     NameCut(StoredJob),
     /// Run, and report when the next version's first result is due.
     Pass,
     /// Run, and report when all windows are closed.
     Close,
-    /// Stand still, and name the offsets.
+    /// Pause, and report the current source offsets.
     NameOffsets,
-    /// Stand still.
+    /// Pause until the phase changes.
     Wait,
-    /// Read up to [`Scope::reads_to`], and report.
+    /// Read up to [`Scope::reads_to`], and report when done.
     Finish,
-    /// Stand still, and report when all outputs are written.
+    /// Stop reading, and report when all outputs are written.
     End,
 }
 
@@ -212,7 +216,7 @@ impl HandoverPhase {
     }
 }
 
-/// Keeps a version's results behind those of earlier versions.
+/// A restriction that keeps a version's results from overtaking those of earlier versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Gate {
     Open,
@@ -224,25 +228,26 @@ pub enum Gate {
     Behind(Vec<u32>),
 }
 
-/// A version's report on its phase.
+/// What a version reports to the controller, usually on completing its phase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Step {
     Done,
     Cut(Cut),
     Offsets(Offsets),
-    /// The version cannot run, and the later ones are not to wait for it.
+    /// The version cannot run, so later versions must not wait for it.
     GiveUp,
-    /// The source has changed, so a new version of the same declaration must take over: from this
-    /// position or, without one, at a cut. The controller adds it.
+    /// The source has changed, so the controller must add a new version of the same declaration. It
+    /// starts at `from`, or at a cut if that is `None`.
     Replan {
         revisions: Revisions,
         from: Option<Position>,
     },
-    /// The controller binds the job anew: to a source that was created after it, if it has not
-    /// begun, and otherwise to the current planner, by its [`Migration`].
+    /// Asks the controller to rebind the job. A job that has not started is bound to a source that
+    /// was created after it. Any other moves to the current planner, by its [`Migration`].
     Rebind,
-    /// The job's patterns match these topics, which it does not read. The controller adds them.
+    /// Asks the controller to add these topics, which the job's patterns match but it does not
+    /// read.
     Discover(Vec<String>),
 }
 
@@ -275,12 +280,12 @@ impl Version {
         }
     }
 
-    /// The time at which it was declared, if there were records before that.
+    /// The time at which the version was declared, if its sources already had records then.
     pub fn history_to_ms(&self) -> Option<i64> {
         self.declared.filter(|it| it.has_history).map(|it| it.at_ms)
     }
 
-    /// The event time up to which incidents are history for this version, if any are.
+    /// The event time up to which this version treats incidents as history, if it has any history.
     pub fn past_to_ms(&self) -> Option<i64> {
         let to_ms = self.history_to_ms()?;
         Some(self.written_to_ms.map_or(to_ms, |it| it.min(to_ms)))
@@ -295,7 +300,7 @@ impl Version {
         self.revisions.map(|revisions| revisions.upserts)
     }
 
-    /// The times between the version's cuts.
+    /// The event-time range that belongs to this version, between its two cuts.
     pub fn times(&self) -> Range<i64> {
         let until = self.end.as_ref().and_then(|cut| cut.time_ms);
         self.from_ms.unwrap_or(i64::MIN)..until.unwrap_or(i64::MAX)
@@ -312,7 +317,8 @@ impl Version {
         self.epoch += 1;
     }
 
-    /// `topic_ids` are those of the plan's inputs. See [`Scope::history_to`].
+    /// The version's share of the job's work. `topic_ids` are the ids of the plan's inputs. For
+    /// `history_to`, see [`Scope::history_to`].
     pub fn scope(&self, plan: &Plan, topic_ids: &[String], history_to: Bounds) -> Scope {
         let times = self.times();
         let ends = |offsets: &Offsets| offsets.of_inputs(topic_ids, Some(&Vec::new()));
@@ -337,7 +343,7 @@ impl Version {
                 Stage::Finishing(offsets) => ends(offsets),
                 _ => Bounds::default(),
             },
-            // Records that only the next version can read are in no result before the cut.
+            // A record that only the next version can decode is in no result before the cut.
             answers_to: self
                 .end
                 .as_ref()
@@ -351,12 +357,12 @@ impl Version {
 }
 
 impl Versions {
-    /// The versions of a job that has never had another one.
+    /// The `Versions` of a job that is still at its first version.
     pub fn first(declaration: impl Into<StoredJob>, partitions: i32) -> Versions {
         Versions::of(Version::new(declaration, partitions, None, Begin::Declared))
     }
 
-    /// The versions of a job that begins with this one.
+    /// The `Versions` of a job whose first version is `first`.
     pub fn of(first: Version) -> Versions {
         Versions {
             list: vec![first],
@@ -378,29 +384,30 @@ impl Versions {
         self.list.iter().find(|version| version.number == number)
     }
 
-    /// True if no other version has work left, and none has handed over to this one.
+    /// True if version `number` is the only active one, and did not take over at a cut.
     pub fn is_only(&self, number: u32) -> bool {
         matches!(&self.list[..], [only] if only.number == number && !matches!(only.begin, Begin::Cut(_)))
     }
 
-    /// True if several tasks of an earlier version have written to one derived partition. Their
-    /// results stay there, in no order of time.
+    /// True if several tasks of an earlier version wrote to the same derived partition. Their
+    /// results remain there, and are not ordered by time.
     pub fn had_several_writers(&self) -> bool {
         self.had_several_writers
     }
 
-    /// True if the topic may have a key in another partition than a version with so many would use.
+    /// True if a key may lie in another partition than a version with `partitions` partitions would
+    /// use.
     pub fn spreads_keys(&self, partitions: i32) -> bool {
         self.has_grown || self.list.iter().any(|it| it.partitions != partitions)
     }
 
-    /// False if results may stem from records that the sources cannot get back, and the metadata
-    /// does not say which. Earlier releases did not note a change of sources.
+    /// False if results may stem from records that the sources no longer have, and the metadata
+    /// does not record which. Earlier releases did not record a change of sources.
     pub fn knows_sources(&self) -> bool {
         self.knows_sources || self.last_number == 1
     }
 
-    /// Notes that a source was recomputed from fewer records than the results here have.
+    /// Records that a source was recomputed from fewer records than this job's results reflect.
     pub fn forget_sources(&mut self) {
         self.knows_sources = false;
     }
@@ -416,21 +423,22 @@ impl Versions {
         front.unwrap_or(&self.list[0])
     }
 
-    /// Has the declarations serialized as records from now on.
+    /// Makes the declarations serialize as structured records, instead of texts with comments.
     pub fn store_as_records(&mut self) {
         for version in &mut self.list {
             version.declaration.is_record = true;
         }
     }
 
-    /// Gives the newest version a declaration under which its state means the same.
+    /// Replaces the newest version's declaration with one that is compatible with its state.
     pub fn amend(&mut self, declaration: StoredJob) {
         if let Some(newest) = self.list.last_mut() {
             newest.declaration = declaration;
         }
     }
 
-    /// Gives the newest version a declaration for which it [converts](crate::in_place) its state.
+    /// Replaces the newest version's declaration with one for which it [converts](crate::in_place)
+    /// its state.
     pub fn change_in_place(&mut self, declaration: StoredJob) {
         if let Some(newest) = self.list.last_mut() {
             newest.declaration = declaration;
@@ -438,7 +446,7 @@ impl Versions {
         }
     }
 
-    /// Remembers the newest version if it is a reset, for the jobs that read its results.
+    /// If the newest version is a reset, records it for the downstream jobs that read its results.
     pub fn note_reset(&mut self) {
         let Some(newest) = self.list.last() else {
             return;
@@ -450,7 +458,8 @@ impl Versions {
             Begin::Reset(Position::Time(time_ms)) => time_ms,
             Begin::Reset(_) => i64::MIN,
         };
-        // Whoever has missed an earlier reset has missed this one too.
+        // Drop the earlier resets that this one covers: a job that missed them has missed this one
+        // too.
         self.resets.retain(|(_, earlier_ms)| *earlier_ms < from_ms);
         self.resets.push((newest.number, from_ms));
         if self.resets.len() > RESETS_MAX {
@@ -459,8 +468,8 @@ impl Versions {
         }
     }
 
-    /// The earliest time from which the versions after this one have recomputed results, as far as
-    /// they have taken over.
+    /// The earliest time from which a completed reset after version `number` has recomputed
+    /// results.
     pub fn recomputed_since(&self, number: u32) -> Option<i64> {
         let done = number + 1..=self.settled_number();
         let mut resets = self.resets.iter();
@@ -469,7 +478,7 @@ impl Versions {
             .map(|(_, from_ms)| *from_ms)
     }
 
-    /// Drops all versions but the newest. They must never have run.
+    /// Drops all versions but the newest. The dropped versions must never have run.
     pub fn forget_earlier(&mut self) {
         self.list.drain(..self.list.len() - 1);
         (self.has_recomputed, self.has_changed_keys) = (false, false);
@@ -482,7 +491,7 @@ impl Versions {
         }
     }
 
-    /// Says what a version is doing, for people. `None` if it just runs.
+    /// Describes for users what a version is doing. `None` if it is running normally.
     pub fn describe(&self, number: u32) -> Option<String> {
         let version = self.get(number)?;
         let until = timestamp_text(version.times().end);
@@ -520,10 +529,10 @@ impl Versions {
         })
     }
 
-    /// Adds a version. Alert rules have no `plan` here.
+    /// Adds a new version. `plan` is `None` for alert rules.
     pub fn add(&mut self, mut new: Version, plan: Option<&Plan>) -> Result<(), String> {
         let is_reset = matches!(new.begin, Begin::Reset(_));
-        // A reset is the way out, so it has room of its own.
+        // Resets get twice the limit, since a reset is how a user replaces versions that are stuck.
         if self.list.len() >= VERSIONS_MAX * if is_reset { 2 } else { 1 } {
             return Err(format!(
                 "{} earlier versions of the job have not ended; help: wait for that, or replace them with apply --from",
@@ -535,7 +544,7 @@ impl Versions {
         if let Some(newest) = self.list.last_mut() {
             newest.epoch += 1;
             if has_earlier && matches!(newest.begin, Begin::Reset(_)) {
-                // A reset that is under way begins again, with the new declaration.
+                // End the reset in progress. It starts again with the new declaration.
                 newest.enter(Stage::Ending);
                 if !is_reset {
                     new.begin = newest.begin.clone();
@@ -634,7 +643,7 @@ impl Versions {
         }
     }
 
-    /// Takes a version's report. Returns false if it is outdated.
+    /// Applies a version's report to the state machine. Returns false if the report is outdated.
     pub fn step(&mut self, number: u32, epoch: u64, step: Step) -> bool {
         let Some(at) = self
             .index(number)
@@ -684,7 +693,7 @@ impl Versions {
             .position(|version| version.number == number)
     }
 
-    /// The version that answers for late records once an earlier one has ended.
+    /// The index of the version that takes over the late records once an earlier version has ended.
     fn heir(&self) -> Option<usize> {
         self.list
             .iter()
@@ -716,7 +725,7 @@ impl Versions {
         new.earlier = earlier;
     }
 
-    /// The versions that stand still read up to where they or the heir are, whichever is further.
+    /// Lets each paused version finish, at its own offsets or the heir's, whichever are higher.
     fn inherit(&mut self, heir: usize, of_heir: &Offsets) {
         for at in 0..heir {
             if let Stage::Standing(offsets) = &self.list[at].stage {

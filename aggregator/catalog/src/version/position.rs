@@ -1,4 +1,4 @@
-//! The place in a job's sources from which a reset computes anew.
+//! The position in a job's sources from which a reset recomputes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use streamgauge_common::timestamp::{read_timestamp, timestamp_text};
 
-/// A greater number is far more likely to be meant as milliseconds since the epoch.
+/// The limit for an offset. A larger number is far more likely to be meant as epoch milliseconds.
 const OFFSET_MAX: i64 = 1_000_000_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +14,7 @@ const OFFSET_MAX: i64 = 1_000_000_000_000;
 pub enum Position {
     Earliest,
     Latest,
-    /// The first window that holds this event time.
+    /// The start of the first window that contains this event time.
     Time(i64),
     /// The same offset in every partition of `from.topic`.
     Offset(i64),
@@ -26,9 +26,9 @@ pub enum Position {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reset {
     pub from: Position,
-    /// True if it is wanted although results may be lost, or counted twice downstream.
+    /// True if the reset must proceed even if results may be lost, or counted twice downstream.
     pub is_forced: bool,
-    /// True if a job that writes single rows is to delete its earlier ones.
+    /// True if a job that writes single rows must delete the rows that it wrote earlier.
     pub replaces_rows: bool,
     /// See [`super::Version::written_to_ms`].
     pub written_to_ms: Option<i64>,

@@ -1,8 +1,9 @@
-//! The part of a reset that leaves only the new version's results among the recomputed windows.
+//! The last part of a reset, which deletes earlier versions' results from the recomputed windows.
 //!
-//! Once the earlier versions have ended, the new one has [`HandoverPhase::CatchUp`] again: it reads
-//! to the end of its sources, and looks for their stale results. If it finds any, it reports its
-//! offsets and gets [`HandoverPhase::Wait`], so that it writes nothing while it deletes them.
+//! Once the earlier versions have ended, the new one enters [`HandoverPhase::CatchUp`] again: it
+//! reads to the end of its sources, and searches for the earlier versions' stale results. If it
+//! finds any, it reports its offsets and enters [`HandoverPhase::Wait`], so that it writes nothing
+//! while it deletes them.
 //!
 //! Results that would not simply replace the earlier ones go through a staging topic, as the rows
 //! of a table do (`clearing.rs`). They are copied while the stale ones are deleted.
@@ -15,7 +16,7 @@ use super::{Begin, HandoverPhase, Position, Version, Versions};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Recomputation {
-    /// True if a window is recomputed although a part of its records is missing.
+    /// True if windows are recomputed even if some of their records are missing.
     is_forced: bool,
     pub is_sweeping: bool,
     /// See [`Version::has_caught_up`].
@@ -40,8 +41,8 @@ impl Recomputation {
 }
 
 impl Version {
-    /// Has a reset of windows begin at a whole window, and delete the results that it does not
-    /// replace. Other versions stay as they are.
+    /// Makes a reset of windows start at a complete window, and delete the results that it does not
+    /// replace. Does nothing for any other kind of version.
     pub fn replace_results(&mut self, plan: &Plan, is_forced: bool) {
         let recomputes = matches!(&self.begin, Begin::Reset(from) if *from != Position::Latest);
         if recomputes && !self.clears_topic() && !plan.writes_records() {
@@ -52,9 +53,9 @@ impl Version {
         }
     }
 
-    /// Keeps the windows of a reset out of the derived topic until it has caught up, if readers
-    /// would add them to the earlier ones, or take past windows for the current ones. Returns
-    /// true if that is needed, but not possible.
+    /// Stages a reset's windows outside the derived topic until it has caught up, if readers would
+    /// otherwise add them to the earlier ones, or mistake past windows for current ones. Returns
+    /// true if staging is needed but `may_stage` is false.
     pub fn stage_windows(&mut self, plan: &Plan, has_changed_keys: bool, may_stage: bool) -> bool {
         let is_needed = !self.clears_topic() && (has_changed_keys || plan.keeps_latest_only());
         self.recomputation.as_mut().is_some_and(|it| {
@@ -68,18 +69,18 @@ impl Version {
         self.recomputation.is_some()
     }
 
-    /// True if it also replaces the results of windows that have lost records.
+    /// True if the reset also replaces the results of windows whose records are partly missing.
     pub fn replaces_by_parts(&self) -> bool {
         self.recomputation.is_some_and(|it| it.is_forced)
     }
 
-    /// True while the version stands still to delete them.
+    /// True while the version is paused to delete the stale results of earlier versions.
     pub fn is_sweeping(&self) -> bool {
         self.recomputation.is_some_and(|it| it.is_sweeping)
     }
 
-    /// The start of the first window that has no records up to `missing_to_ms`. If possible, a
-    /// window of the earlier plan begins then too. `None` for sessions.
+    /// The start of the first window that begins after `missing_to_ms`, and so lacks no records. If
+    /// possible, a window of the `earlier` plan starts at the same time. `None` for sessions.
     pub fn first_whole_window(earlier: &Plan, plan: &Plan, missing_to_ms: i64) -> Option<i64> {
         let earlier = if resets_at_windows(earlier) {
             earlier
@@ -102,7 +103,7 @@ impl Version {
 }
 
 impl Versions {
-    /// The resets up to this version number are complete.
+    /// The highest version number up to which all resets are complete.
     pub fn settled_number(&self) -> u32 {
         let front = self.front();
         front

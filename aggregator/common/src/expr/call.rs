@@ -1,4 +1,4 @@
-//! The calls of functions and aggregates.
+//! Syntax tree nodes for function and aggregate calls.
 
 use super::{Expr, Name, Position, SqlType};
 
@@ -8,7 +8,7 @@ pub struct FunctionCall {
     /// The name as it is written, with any quotes.
     pub name: String,
     pub position: Position,
-    /// The first list of ClickHouse's `quantile(0.9)(x)`.
+    /// The first argument list of a parametric call, as in ClickHouse's `quantile(0.9)(x)`.
     pub parameters: Option<Vec<Argument>>,
     /// `Some(true)` for DISTINCT, and `Some(false)` for ALL.
     pub distinct: Option<bool>,
@@ -16,7 +16,7 @@ pub struct FunctionCall {
     pub clauses: Vec<Clause>,
     pub within_group: Vec<OrderKey>,
     pub filter: Option<Expr>,
-    /// The text of IGNORE NULLS or RESPECT NULLS. The compiler refuses this and `over`.
+    /// The text of IGNORE NULLS or RESPECT NULLS. The compiler rejects this and `over`.
     pub nulls: Option<String>,
     pub over: Option<String>,
     /// True for `{fn name(…)}`.
@@ -26,7 +26,7 @@ pub struct FunctionCall {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Argument {
     Value(Expr),
-    /// `*`, after these qualifiers.
+    /// `*` or `t.*`, with the qualifiers that precede the star.
     Star(Vec<Name>),
     /// `start => t`, or `'key' VALUE x`. `sign` is the text between the name and the value.
     Named {
@@ -46,7 +46,7 @@ pub enum Clause {
     Unsupported(String),
 }
 
-/// The member or element that a JSON constructor makes of NULL.
+/// Whether a JSON constructor writes a NULL member or element as `null`, or omits it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum OnNull {
     Null,
@@ -58,7 +58,7 @@ pub struct OrderKey {
     pub expr: Expr,
     pub is_descending: bool,
     pub nulls_first: Option<bool>,
-    /// The text after the expression.
+    /// The text that follows the expression, such as `DESC`.
     pub suffix: String,
 }
 
@@ -67,7 +67,8 @@ pub struct OrderKey {
 pub struct Form {
     pub kind: FormKind,
     pub operands: Vec<Expr>,
-    /// The text before each operand. A parenthesis follows the last one, after `suffix`.
+    /// The text before each operand. The last operand is followed by `suffix` and a closing
+    /// parenthesis.
     pub prefixes: Vec<String>,
     pub suffix: String,
 }
@@ -76,11 +77,11 @@ pub struct Form {
 pub enum FormKind {
     /// The function of this name, with the operands as its arguments.
     Function(&'static str),
-    /// The same with the operands in reverse, as in `TRIM(characters FROM text)`.
+    /// Like `Function`, with the operands in reverse order, as in `TRIM(characters FROM text)`.
     Reversed(&'static str),
     /// `TRIM(text, characters)`.
     TrimCharacters,
-    /// These three have a unit of time.
+    /// `Extract`, `FloorTo` and `CeilTo` each hold their unit of time.
     Extract(String),
     FloorTo(String),
     CeilTo(String),
@@ -102,7 +103,7 @@ impl FunctionCall {
         self.arguments.iter().filter_map(Argument::value).collect()
     }
 
-    /// The arguments of a call that has nothing else.
+    /// The arguments of a plain call. `None` if it has any clause, modifier, `*` or named argument.
     pub fn plain(&self) -> Option<Vec<&Expr>> {
         let is_plain = self.distinct.is_none()
             && self.clauses.is_empty()
@@ -114,7 +115,7 @@ impl FunctionCall {
         is_plain.then(|| self.arguments.iter().map(Argument::value).collect())?
     }
 
-    /// The keys of an ORDER BY that is the only clause.
+    /// The keys of the call's ORDER BY, if that is its only clause. Empty otherwise.
     pub fn order_keys(&self) -> &[OrderKey] {
         match &self.clauses[..] {
             [Clause::OrderBy(keys)] => keys,
@@ -133,7 +134,7 @@ impl FunctionCall {
 }
 
 impl Argument {
-    /// `None` for `*` and for a named argument.
+    /// The argument's expression. `None` for `*` and for a named argument.
     pub fn value(&self) -> Option<&Expr> {
         match self {
             Argument::Value(value) => Some(value),

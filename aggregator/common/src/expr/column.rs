@@ -11,22 +11,24 @@ pub struct ColumnName {
     pub spelling: String,
     pub position: Position,
     pub binding: Binding,
-    /// True if it ends with a name without quotes, which may be that of a record's own column.
+    /// True if the last part is an unquoted name, which may then refer to a record's metadata
+    /// column.
     pub is_bare: bool,
-    /// True if it begins with a word that SQL calls without parentheses, such as USER.
+    /// True if the first part is a keyword that SQL calls without parentheses, such as USER.
     pub is_keyword: bool,
     pub has_subscripts: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Binding {
-    /// True if the first name is a field, even if a table is called so.
+    /// True if the first name refers to a field, even if a table has the same name.
     pub is_field: bool,
-    /// The column among the inputs of the expression's operator, once the plan is complete.
+    /// The input column of the expression's operator that the name resolves to, once the plan is
+    /// complete.
     pub column: Option<ColumnId>,
 }
 
-/// An identifier, and the quote in which it stands.
+/// An identifier, with its quote character if it is quoted.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Name {
     pub value: String,

@@ -204,8 +204,9 @@ impl Display for Name {
     }
 }
 
-/// Pads each run of quotes to an even length, unless a backslash precedes it. Released names have
-/// this form, although it cannot always be parsed again.
+/// Writes `text` in quotes. Each run of quotes inside it is padded to an even length, unless a
+/// backslash precedes it. Names in released versions have this form, although it does not always
+/// parse again.
 fn write_quoted(text: &str, quote: char, out: &mut Formatter<'_>) -> Result {
     out.write_char(quote)?;
     let mut rest = text;
@@ -220,7 +221,7 @@ fn write_quoted(text: &str, quote: char, out: &mut Formatter<'_>) -> Result {
     write!(out, "{rest}{quote}")
 }
 
-/// Items with commas between them.
+/// Displays items separated by commas.
 struct List<'l, T>(&'l [T]);
 
 impl<T: Display> Display for List<'_, T> {
@@ -230,7 +231,7 @@ impl<T: Display> Display for List<'_, T> {
     }
 }
 
-/// An optional part, after its keyword.
+/// Displays a keyword followed by an optional part, or nothing if the part is absent.
 struct After<'a, T>(&'a str, &'a Option<T>);
 
 impl<T: Display> Display for After<'_, T> {

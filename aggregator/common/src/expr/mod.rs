@@ -1,7 +1,8 @@
-//! The tree of an expression, as the logical plan, the compiler and the export read it.
+//! The syntax tree of an expression, which the logical plan, the compiler and the export all read.
 //!
-//! A tree keeps the choice among equivalent spellings, because its text names result columns and
-//! identifies aggregates in stored state. `display.rs` must therefore never change a text.
+//! The tree preserves which of several equivalent spellings was used, because its text names result
+//! columns and identifies aggregates in stored state. So the output of `display.rs` must never
+//! change.
 
 mod call;
 mod column;
@@ -21,7 +22,7 @@ pub enum Expr {
     /// A column, or a keyword such as the DAY of `TIMESTAMPADD(DAY, 1, t)`.
     Column(Box<ColumnName>),
     Literal(Literal, Position),
-    /// `DATE '2026-03-02'`. With `odbc`, the `d` of `{d '2026-03-02'}`.
+    /// `DATE '2026-03-02'`. For the ODBC form `{d '2026-03-02'}`, `odbc` holds the `d`.
     TypedLiteral {
         sql_type: SqlType,
         value: Box<Expr>,
@@ -79,7 +80,8 @@ pub enum Expr {
     Row(Vec<Expr>),
     /// A member, an element or a slice of a computed value.
     Access(Box<Expr>, Box<Access>),
-    /// Valid SQL that nothing computes. The compiler reports it if the query uses it.
+    /// Valid SQL that the engine cannot evaluate. The compiler reports an error if the query uses
+    /// it.
     Unsupported {
         text: String,
         reason: String,
@@ -91,7 +93,7 @@ pub enum Expr {
 pub enum Literal {
     Null,
     Boolean(bool),
-    /// `is_long` stands for the suffix of `5L`.
+    /// `is_long` is true if the literal has the suffix `L`, as in `5L`.
     Number {
         digits: String,
         is_long: bool,
@@ -102,7 +104,8 @@ pub enum Literal {
 #[derive(Clone, Debug, PartialEq)]
 pub struct IntervalLiteral {
     pub value: Expr,
-    /// The first and the last unit, as in `DAY TO HOUR`. `None` if the value has its units.
+    /// The first and last unit, as in `DAY TO HOUR`. `None` if the units are part of the value's
+    /// text.
     pub units: Option<(String, String)>,
     /// The text after the value.
     pub suffix: String,
@@ -119,7 +122,7 @@ pub enum Access {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Position(pub Option<(usize, usize)>);
 
-/// Positions are no part of an expression's meaning.
+/// All positions compare equal, so that they do not affect the equality of expressions.
 impl PartialEq for Position {
     fn eq(&self, _: &Position) -> bool {
         true
@@ -141,7 +144,7 @@ impl Expr {
         Expr::Literal(Literal::Text(text.into()), position)
     }
 
-    /// A name without quotes.
+    /// Builds a column expression from an unquoted name.
     pub fn word(word: &str) -> Expr {
         ColumnName::of(&[Name::bare(word)], Position::default()).into()
     }
@@ -161,7 +164,7 @@ impl Expr {
         Expr::Binary(Box::new(self), operator, Box::new(right))
     }
 
-    /// `IS NULL` after this value, or `IS NOT NULL`.
+    /// Wraps this expression in `IS NULL`, or in `IS NOT NULL` if `negated`.
     pub fn null_test(self, negated: bool) -> Expr {
         Expr::Is {
             value: Box::new(self),
@@ -193,7 +196,7 @@ impl Expr {
         }
     }
 
-    /// The name, if the expression is nothing else.
+    /// The name, if the expression is a single unqualified name.
     pub fn as_name(&self) -> Option<&str> {
         match self {
             Expr::Column(column) if !column.is_keyword => column.name(),
@@ -214,7 +217,7 @@ impl Expr {
         }
     }
 
-    /// The position of its first name or literal.
+    /// The position of the expression's first name or literal.
     pub fn position(&self) -> Position {
         let own = match self {
             Expr::Column(column) => column.position.0,

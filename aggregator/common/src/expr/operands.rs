@@ -1,5 +1,5 @@
-//! The expressions directly below a node, from left to right. Patterns and the values of typed
-//! literals are constants of their nodes, and no operands.
+//! Lists the direct children of an expression node, from left to right. Patterns and the values of
+//! typed literals are constants of their nodes, and do not count as operands.
 
 use super::{Access, Argument, Clause, Expr};
 

@@ -48,7 +48,7 @@ impl BinaryOperator {
             .map(|it| it.0)
     }
 
-    /// True for the comparisons that NULL cannot satisfy.
+    /// True for the ordinary comparisons, which are never true for a NULL operand.
     pub fn is_comparison(self) -> bool {
         use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
         matches!(self, Eq | NotEq | Lt | LtEq | Gt | GtEq)

@@ -1,9 +1,8 @@
-//! The bounds on the text of an expression, its reserved words, and the error in one.
+//! Size limits on the text of an expression, its reserved words, and its compile error.
 
-/// The most bytes in the words and signs of an expression, apart from its lists of literals.
+/// The maximum total size of an expression's tokens, not counting its lists of literals.
 pub const EXPRESSION_BYTES_MAX: usize = 4096;
-/// The most words and signs in an expression. This bounds the parser's tree, which is walked by
-/// recursion.
+/// The most tokens in an expression. This bounds the parser's tree, which is walked recursively.
 pub const EXPRESSION_TOKENS_MAX: usize = 400;
 /// The deepest nesting of an expression; a chain of ANDs or ORs counts as one level.
 pub const EXPRESSION_DEPTH_MAX: usize = 50;
@@ -17,8 +16,8 @@ pub const CLOCKS: [&str; 5] = [
     "LOCALTIMESTAMP",
 ];
 
-/// Precedes the number in the name of the call that stands for a subquery. No query can write it
-/// without quotes.
+/// The name prefix of the placeholder call for a subquery; a number follows it. A query cannot
+/// write this name without quotes.
 pub const SUBQUERY_CALL: &str = "$select";
 
 /// Why an expression cannot be compiled, and the position in its text, counted from 1.

@@ -23,11 +23,11 @@ pub enum TypeKind {
     Real,
     Boolean,
     String,
-    /// The length is 0 unless it is a plain number.
+    /// VARCHAR with its length, which is 0 unless it is written as a plain number.
     Varchar(u64),
     Char(u64),
     Date,
-    /// `is_plain` is false with a precision or a zone.
+    /// TIME. `is_plain` is false if it has a precision or a zone.
     Time {
         is_plain: bool,
     },
@@ -39,13 +39,13 @@ pub enum TypeKind {
         precision: Option<u64>,
     },
     Interval,
-    /// `None` without an element type, and with a fixed length.
+    /// An array, with its element type. `None` if that is omitted, or the array has a fixed length.
     Array(Option<Box<SqlType>>),
-    /// The type of a target's column that is or holds a row. Only the planner casts to it.
+    /// The type of a target table's column that is or contains a row. Only the planner casts to it.
     OfTarget(DeclaredType),
     /// JSON and UUID, whose values need no conversion.
     Unchanged,
-    /// Another dialect's name of this type.
+    /// Another SQL dialect's name for the wrapped type.
     Synonym(Box<SqlType>),
     Unsupported,
 }
@@ -84,7 +84,7 @@ impl SqlType {
         )
     }
 
-    /// The same type by its usual name.
+    /// The type under its standard name, with any synonym resolved.
     pub fn standard(&self) -> &SqlType {
         match &self.kind {
             TypeKind::Synonym(standard) => standard,

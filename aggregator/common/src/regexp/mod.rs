@@ -10,13 +10,13 @@ use regex_automata::meta::BuildError;
 
 pub use search::{Groups, Regex};
 
-/// The most memory of one compiled pattern.
+/// The maximum memory of one compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
-/// The least that a pattern is charged.
+/// The minimum that a pattern is charged to a budget.
 const PATTERN_BYTES_MIN: usize = 16 << 10;
 const DECLARATION_BYTES_MAX: usize = 32 << 20;
 
-/// The memory that further patterns may take.
+/// A memory budget that a set of compiled patterns shares.
 #[derive(Clone, Copy, Debug)]
 pub struct RegexBudget {
     bytes_max: usize,
@@ -46,7 +46,8 @@ impl RegexBudget {
     pub fn compile(&mut self, pattern: &str) -> Result<Regex, String> {
         self.check(PATTERN_BYTES_MIN)?;
         let Compiled { regex, bytes } = Compiled::cached(pattern);
-        // A pattern that is too large has taken as long to compile as one that just fits.
+        // Charge a pattern even if it is too large: it took as long to compile as one that just
+        // fits.
         self.check(bytes)?;
         self.used_bytes += bytes;
         regex
@@ -56,7 +57,7 @@ impl RegexBudget {
         if self.used_bytes + bytes <= self.bytes_max {
             return Ok(());
         }
-        // Further patterns are refused without being compiled.
+        // Exhaust the budget, so that further patterns are rejected without being compiled.
         self.used_bytes = self.bytes_max;
         Err(format!(
             "the regular expressions need more than {} MiB together; help: use fewer of them, or \
@@ -69,13 +70,13 @@ impl RegexBudget {
 #[derive(Clone)]
 struct Compiled {
     regex: Result<Regex, String>,
-    /// The charge to a budget.
+    /// The bytes that the pattern is charged to a budget.
     bytes: usize,
 }
 
 impl Compiled {
-    /// Validation and planning compile a declaration many times, so the cache has room for all
-    /// patterns of one. Clones of a regex share its automaton.
+    /// Compiles a pattern through a global cache. Validation and planning compile a declaration
+    /// many times, so the cache can hold all its patterns. Clones of a regex share its automaton.
     fn cached(pattern: &str) -> Compiled {
         const CACHE_BYTES_MAX: usize = DECLARATION_BYTES_MAX + 2 * PATTERN_BYTES_MAX;
         static CACHE: Mutex<VecDeque<(String, Compiled)>> = Mutex::new(VecDeque::new());
@@ -95,7 +96,8 @@ impl Compiled {
     }
 
     fn new(pattern: &str) -> Compiled {
-        // The limit applies during compilation, which takes more memory than its result.
+        // Find the charge by doubling the size limit until the pattern compiles. The limit applies
+        // during compilation, which takes more memory than its result.
         let mut bytes = PATTERN_BYTES_MIN;
         let regex = loop {
             match Regex::build(pattern, bytes) {
@@ -105,14 +107,15 @@ impl Compiled {
                 built => break built.map_err(|error| reason_of(&error)),
             }
         };
-        // A search keeps the positions of all groups for each state of the automaton.
+        // Charge more for many groups: a search stores all their positions for each automaton
+        // state.
         bytes *= 1 + regex.as_ref().map_or(0, Regex::captures_len) / 16;
         Compiled { regex, bytes }
     }
 }
 
-/// Compiles the pattern of a source's format. Each search needs its groups, so its one-pass DFA may
-/// take the memory of the largest pattern.
+/// Compiles the pattern of a source's format. Every search captures groups, so its one-pass DFA is
+/// allowed the full `PATTERN_BYTES_MAX`.
 pub fn for_format(pattern: &str) -> Option<Regex> {
     Regex::build(pattern, PATTERN_BYTES_MAX).ok()
 }
@@ -123,7 +126,7 @@ fn reason_of(error: &BuildError) -> String {
         (_, Some(_)) => "it needs more than 1 MiB; help: use smaller repeat counts".to_owned(),
         _ => error.to_string(),
     };
-    // The lines before the last one draw the place.
+    // Keep only the last line of the error. The earlier ones only illustrate its position.
     let reason = error
         .lines()
         .last()
@@ -143,7 +146,7 @@ pub fn from_go(pattern: &str) -> String {
             }
             '[' if !is_in_class => {
                 is_in_class = true;
-                // A bracket at the beginning of a class is a letter.
+                // A `]` at the beginning of a class is a literal character.
                 ["[^]", "[^", "[]", "["]
                     .into_iter()
                     .find(|start| rest.starts_with(start))
@@ -153,7 +156,7 @@ pub fn from_go(pattern: &str) -> String {
                 is_in_class = false;
                 Some("]")
             }
-            // Rust has operators on classes.
+            // Escape these characters, since Rust uses them as set operators inside a class.
             '&' | '~' if is_in_class => None,
             '{' if !is_in_class => repeat_count(rest),
             _ => rest.get(..letter.len_utf8()),
@@ -167,7 +170,7 @@ pub fn from_go(pattern: &str) -> String {
     rust
 }
 
-/// Appends the escape sequence at the beginning of `text`, and returns the rest.
+/// Translates the escape sequence at the start of `text` into `rust`, and returns the rest.
 fn escape_from_go<'t>(text: &'t str, rust: &mut String) -> &'t str {
     let mut letters = text.chars();
     let (escaped, rest) = (letters.nth(1), letters.as_str());
@@ -197,14 +200,14 @@ fn escape_from_go<'t>(text: &'t str, rust: &mut String) -> &'t str {
     rest
 }
 
-/// The beginning of `text`, if that is a class such as `[:alpha:]`.
+/// The named class, such as `[:alpha:]`, at the start of `text`, if there is one.
 fn named_class(text: &str) -> Option<&str> {
     let name = text.strip_prefix("[:")?;
     let rest = name.trim_start_matches(|letter: char| letter == '^' || letter.is_ascii_lowercase());
     text.get(..text.len() - rest.strip_prefix(":]")?.len())
 }
 
-/// The beginning of `text`, if that is `{n}`, `{n,}` or `{n,m}`. Go takes other braces as letters.
+/// The `{n}`, `{n,}` or `{n,m}` at the start of `text`, if any. Go treats other braces as literals.
 fn repeat_count(text: &str) -> Option<&str> {
     let is_digit = |letter: char| letter.is_ascii_digit();
     let rest = text

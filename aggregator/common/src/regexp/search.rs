@@ -19,13 +19,13 @@ use smallvec::SmallVec;
 
 use crate::testing::Knob;
 
-/// The memory of a thread's caches, beside the one that it has used last.
+/// The memory limit of a thread's search caches, not counting the most recently used one.
 const CACHES_BYTES_MAX: Knob<usize> = Knob {
     production: 32 << 20,
     test: 1 << 20,
 };
 
-/// Clones share the automata and the caches.
+/// A compiled pattern. Clones share the automata and the caches.
 #[derive(Clone)]
 pub struct Regex(Arc<Automata>);
 
@@ -37,12 +37,12 @@ struct Automata {
 /// The capture groups of a match.
 pub struct Groups<'t> {
     text: &'t str,
-    /// The start and the end of each.
+    /// The start and end offset of each group.
     slots: SmallVec<Option<NonMaxUsize>, 16>,
 }
 
 impl Regex {
-    /// `bytes_max` bounds each of its automata.
+    /// Compiles a pattern. `bytes_max` limits the size of each of its automata.
     pub fn build(pattern: &str, bytes_max: usize) -> Result<Regex, Box<BuildError>> {
         let limits = meta::Config::new()
             .nfa_size_limit(Some(bytes_max))
@@ -57,7 +57,7 @@ impl Regex {
         &self.0.pattern
     }
 
-    /// The number of groups, with the whole match.
+    /// The number of capture groups, including group 0 for the whole match.
     pub fn captures_len(&self) -> usize {
         self.0.regex.captures_len()
     }
@@ -70,7 +70,7 @@ impl Regex {
         self.search(|regex, cache| regex.is_match_with(cache, &Input::new(text).earliest(true)))
     }
 
-    /// The first match from a position on. Anchors see the whole text.
+    /// The first match at or after byte `at`. Anchors still refer to the whole text.
     pub fn find_at(&self, text: &str, at: usize) -> Option<Range<usize>> {
         let input = Input::new(text).range(at..);
         Some(
@@ -94,7 +94,7 @@ impl Regex {
         interpolate::string(replacement, append, number, out);
     }
 
-    /// Replaces all matches as Go does: an empty one does not count directly after another.
+    /// Replaces all matches as Go does: an empty match directly after another match is ignored.
     pub fn replace_all(&self, text: &str, replacement: &str) -> String {
         let (mut out, mut last_end, mut next) = (String::new(), None, Some(0));
         while let Some(groups) = next.and_then(|at| self.captures_at(text, at)) {
@@ -109,7 +109,7 @@ impl Regex {
         out
     }
 
-    /// Where the search goes on after a match.
+    /// The byte offset at which to search for the next match after `found`, if any.
     pub fn resume(text: &str, found: &Range<usize>) -> Option<usize> {
         match found.is_empty() {
             true => (found.end + 1..=text.len()).find(|at| text.is_char_boundary(*at)),
@@ -135,12 +135,12 @@ impl Regex {
 }
 
 impl<'t> Groups<'t> {
-    /// `None` if the group has taken no part in the match, or does not exist.
+    /// The text of a group. `None` if it did not participate in the match, or does not exist.
     pub fn get(&self, number: usize) -> Option<&'t str> {
         self.text.get(self.range_of(number)?)
     }
 
-    /// The place of the whole match.
+    /// The byte range of the whole match.
     pub fn range(&self) -> Range<usize> {
         self.range_of(0).unwrap_or_default()
     }
@@ -169,20 +169,20 @@ thread_local! {
 
 #[derive(Default)]
 struct Caches {
-    /// By the address of the automata.
+    /// The cache of each pattern, keyed by the address of its automata.
     all: IndexMap<usize, Entry, RandomState>,
     bytes: usize,
 }
 
 struct Entry {
-    /// Keeps another pattern from getting the address.
+    /// Keeps the allocation alive, so that no other pattern can reuse the address that is the key.
     owner: Weak<Automata>,
     cache: Cache,
     bytes: usize,
 }
 
 impl Caches {
-    /// Also drops the caches of patterns that are gone. Returns the position of the new one.
+    /// Adds a pattern's cache and returns its index. Also removes the caches of dropped patterns.
     #[cold]
     fn add(&mut self, key: usize, automata: &Arc<Automata>) -> usize {
         self.all.retain(|_, it| it.owner.strong_count() > 0);
@@ -195,7 +195,8 @@ impl Caches {
         self.all.insert_full(key, entry).0
     }
 
-    /// Drops other caches at random. By age, patterns that take turns would all lose theirs.
+    /// Evicts random caches other than `kept` until the rest fit. With LRU, patterns that are used
+    /// in rotation would all lose theirs.
     #[cold]
     fn evict(&mut self, kept: usize, kept_bytes: usize) {
         let (random, mut draws) = (RandomState::default(), 0_usize);

@@ -1,4 +1,4 @@
-//! Wall-clock times: what the clocks of a zone show, without an offset.
+//! Wall-clock times: local times of a zone, without an offset.
 
 use jiff::tz::{Offset, TimeZone};
 
@@ -17,7 +17,7 @@ pub fn offset_ms(zone: &TimeZone, instant_ms: i64) -> i64 {
     instant.map_or(0, |it| i64::from(zone.to_offset(it).seconds()) * 1000)
 }
 
-/// A sortable time with a space for its `T`, and with at least so many digits in its fraction.
+/// Reformats an ISO time with a space instead of the `T`, and at least `digits` fraction digits.
 pub fn local_text(sortable: &str, digits: usize) -> String {
     let (seconds, fraction) = sortable.split_once('.').unwrap_or((sortable, ""));
     let (seconds, fraction) = (seconds.replace('T', " "), fraction.trim_end_matches('0'));

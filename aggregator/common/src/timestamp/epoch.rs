@@ -1,4 +1,4 @@
-//! A number that is a time, in the unit that its size implies.
+//! Reads a number as an epoch time, and infers its unit from its magnitude.
 
 use super::Unit;
 use super::reading::{UNITS, plausible, whole_ms};
@@ -7,24 +7,24 @@ use crate::value::{Value, read_number};
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
-/// An epoch time of the years 1980 to 2199, which at most one unit can give.
+/// An epoch time in the years 1980 to 2199. A number falls in that range in at most one unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epoch {
     pub milliseconds: i64,
-    /// The nanoseconds after that millisecond.
+    /// The additional nanoseconds within the millisecond.
     pub nanos: u32,
     pub unit: Unit,
 }
 
 impl Epoch {
-    /// Reads a number, or a text that spells one.
+    /// Reads a number, or a numeric text, as an epoch time.
     pub fn of(value: &Value<'_>) -> Option<Epoch> {
         match value {
             Value::Int(whole) => Epoch::of_whole(*whole),
             Value::Decimal(number) => Epoch::of_decimal(*number),
-            // Goes by the digits that JSON would have, as the event time does.
+            // Use the decimal digits that the double has in JSON, as event times do.
             Value::Double(number) => Epoch::of_decimal(Decimal::parse(&number.to_string()).ok()?),
-            // The fifth byte of an ISO date is a hyphen.
+            // Skip ISO dates cheaply: their fifth byte is a hyphen.
             Value::String(text) if text.as_bytes().get(4).is_some_and(u8::is_ascii_digit) => {
                 Epoch::of(&read_number(text)?)
             }
@@ -74,7 +74,7 @@ fn nanos_in(unit: Unit) -> i64 {
 }
 
 impl Value<'_> {
-    /// The milliseconds and the further nanoseconds of a timestamp or an epoch time.
+    /// A timestamp or an epoch time as epoch milliseconds and additional nanoseconds.
     #[inline]
     pub fn exact_time(&self) -> Option<(i64, u32)> {
         self.exact_instant()

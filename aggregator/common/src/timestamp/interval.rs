@@ -26,7 +26,7 @@ const ABBREVIATIONS: [(&str, &[&str]); 9] = [
     ("YEAR", &["Y", "YR"]),
 ];
 
-/// Months and days are kept apart from the rest, since their lengths vary.
+/// An SQL interval. Months and days are stored separately, since their lengths vary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Interval {
     pub months: i64,
@@ -86,7 +86,7 @@ impl Interval {
         })
     }
 
-    /// The length with days of 24 hours. `None` if there are months.
+    /// The length in milliseconds, with days of 24 hours. `None` if the interval has months.
     pub fn fixed_ms(self) -> Option<i64> {
         let total_ms = self
             .days
@@ -95,7 +95,7 @@ impl Interval {
         total_ms.filter(|_| self.months == 0)
     }
 
-    /// The value and the words after it in standard SQL. `None` if that has no such interval.
+    /// The interval in standard SQL, as its value and unit keywords. `None` if it has no such form.
     pub fn standard(self) -> Option<(String, &'static [&'static str])> {
         let Interval {
             months,
@@ -157,7 +157,7 @@ pub fn months(value: &str, from: &str, to: &str) -> Option<i64> {
     }
 }
 
-/// True for the units that [`milliseconds`] knows.
+/// True for the units that [`milliseconds`] supports.
 pub fn has_fixed_length(unit: &str) -> bool {
     position(unit).is_some()
 }

@@ -1,4 +1,4 @@
-//! Times as text.
+//! Parses and formats timestamps.
 //!
 //! The usual forms of ISO-8601 are read and written here by arithmetic, because a job may do so for
 //! every record. Its rare forms are left to jiff, which takes many times as long. `spellings` reads
@@ -24,8 +24,8 @@ use parts::{Context, Unread};
 pub use reading::{PLAUSIBLE_MS, TimeReading};
 pub use unit::Unit;
 
-/// The years in which arithmetic and jiff agree in every detail: times before 1970 are rounded the
-/// other way, and near the year 10000 an offset leads out of jiff's range.
+/// The years in which the fast path agrees exactly with jiff. jiff rounds times before 1970 the
+/// other way, and near the year 10000 an offset can exceed its range.
 const USUAL_YEARS: RangeInclusive<i64> = 1971..=9998;
 
 /// The years 1970 to 9999 in milliseconds.
@@ -34,14 +34,14 @@ const WRITTEN_MS: Range<i64> = 0..253_402_300_800_000;
 /// PostgreSQL's times after and before all others. They sort that way as texts too.
 pub const INFINITIES: [&str; 2] = ["infinity", "-infinity"];
 
-/// Text such as `2026-11-22`, of the days since 1970.
+/// Formats a number of days since 1970 as a date such as `2026-11-22`.
 pub fn date_text(days: i64) -> String {
     let mut text = timestamp_text(days.saturating_mul(86_400_000));
     text.truncate(text.find('T').unwrap_or(text.len()));
     text
 }
 
-/// Text such as `2026-11-22T10:00:00.000Z`. Years that have no such text are given in milliseconds.
+/// Formats epoch milliseconds as `2026-11-22T10:00:00.000Z`, or as a number if out of range.
 pub fn timestamp_text(milliseconds: i64) -> String {
     if !WRITTEN_MS.contains(&milliseconds) {
         return match Timestamp::from_millisecond(milliseconds) {
@@ -70,30 +70,32 @@ pub fn timestamp_text(milliseconds: i64) -> String {
     str::from_utf8(&text).unwrap_or_default().to_owned()
 }
 
-/// The milliseconds since the epoch that an unambiguous text names. Without a zone it is UTC.
+/// Parses an unambiguous timestamp to epoch milliseconds. A text without a zone is in UTC.
 pub fn read_timestamp(text: &str) -> Option<i64> {
     read_usual(text.as_bytes()).or_else(|| read_any(text))
 }
 
-/// True if no function and no zone makes a time of this text, unless it has a format or is a
+/// True if the text cannot be parsed as a time in any zone, other than with a format or as a
 /// number.
 pub fn spells_no_time(text: &str) -> bool {
-    // The last days are beyond jiff's range in some zones.
+    // A text in the year 9999 may parse in another zone: its last days exceed jiff's range only in
+    // some.
     !INFINITIES.contains(&text)
         && !text.contains("9999")
         && matches!(read_in(text, Context::default()), Err(Unread::NoTime))
 }
 
-/// True if the instant of a text can depend on the zone or the record with which it is read, as
-/// `PST` does in Manila.
+/// True if the text has a zone name whose offset can depend on the zone or the record with which it
+/// is read. For example, `PST` means something else in Manila.
 pub fn names_local_zone(text: &str) -> bool {
     let zone = spellings::read(text).map(|it| it.zone);
     matches!(zone, Ok(parts::Zone::Name(name)) if !["Z", "UTC", "GMT"].contains(&name))
 }
 
-/// True for a text that spells a time, but lacks its year or leaves the order of its parts open.
+/// True for a text that looks like a time, but has no year or an ambiguous order of its parts.
 pub fn needs_format(text: &str) -> bool {
-    // Versions and IP addresses begin like `1.2.26` too.
+    // Require a plausible year or a time of day, since versions and IP addresses look like `1.2.26`
+    // too.
     let third = text.split(['/', '-', '.', ' ']).nth(2).unwrap_or_default();
     let has_year = matches!(third.parse(), Ok(1900..2200));
     match spellings::read(text) {
@@ -102,10 +104,10 @@ pub fn needs_format(text: &str) -> bool {
     }
 }
 
-/// Like [`read_timestamp`], and faster for texts of the same minute as the one before.
+/// Like [`read_timestamp`], but faster if a text is in the same minute as the previous one.
 #[derive(Default)]
 pub struct TimestampReader {
-    /// The text up to the minute, and the minutes since the epoch.
+    /// The previous text up to its minute, and the minutes since the epoch that it parsed to.
     last: Option<([u8; 16], i64)>,
 }
 
@@ -130,7 +132,7 @@ fn read_usual(text: &[u8]) -> Option<i64> {
     Some(read_minutes(start)? * 60_000 + read_after_minute(rest)?)
 }
 
-/// The minutes since the epoch, from `2026-11-22T10:00`.
+/// Parses `2026-11-22T10:00` to minutes since the epoch.
 fn read_minutes(text: &[u8; 16]) -> Option<i64> {
     let number = |at: usize, most| two_digits(text[at], text[at + 1], most);
     let (year, month, day) = (
@@ -148,7 +150,8 @@ fn read_minutes(text: &[u8; 16]) -> Option<i64> {
     is_right.then(|| (days_since_epoch(year, month, day) * 24 + hour) * 60 + minute)
 }
 
-/// The milliseconds to add to the minute, from `:00.123+01:00`.
+/// Parses the rest of a timestamp, such as `:00.123+01:00`, to the milliseconds to add to its
+/// minute.
 #[inline]
 fn read_after_minute(text: &[u8]) -> Option<i64> {
     let [b':', tens, ones, rest @ ..] = text else {
@@ -180,7 +183,7 @@ fn two_digits(tens: u8, ones: u8, most: i64) -> Option<i64> {
     (ones <= 9 && number <= most).then_some(number)
 }
 
-/// The milliseconds that 1 to 9 digits after the second make, and what comes after the digits.
+/// Parses 1 to 9 fraction digits to milliseconds. Also returns the text after the digits.
 fn read_fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let digits = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let digit = |at: usize| match text.get(at) {
@@ -200,10 +203,11 @@ fn read_any(text: &str) -> Option<i64> {
 
 fn read_in(text: &str, context: Context<'_>) -> Result<i64, Unread> {
     let spelled = spellings::read(text).and_then(|parts| parts.instant(context));
-    // jiff takes long to refuse an epoch.
+    // Do not pass epoch numbers to jiff, which is slow to reject them.
     let is_epoch = || text.bytes().take_while(u8::is_ascii_digit).count() > 8;
     match spelled {
-        // Before 1970, jiff rounds fractions of a millisecond the other way.
+        // Prefer jiff's result before 1970, where it rounds fractions of a millisecond the other
+        // way.
         Ok(..0) | Err(_) if !is_epoch() => read_iso(text, context).map_or(spelled, Ok),
         _ => spelled,
     }
@@ -240,7 +244,8 @@ fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
         1 | 2 => (year - 1, month + 9),
         _ => (year, month - 3),
     };
-    // Months of 31 and 30 days take turns in groups of five, which have 153 days.
+    // From March on, month lengths repeat in groups of five (31, 30, 31, 30, 31), which have 153
+    // days.
     let day_of_year = (153 * month + 2) / 5 + day - 1;
     year * 365 + year / 4 - year / 100 + year / 400 + day_of_year - DAYS_BEFORE_EPOCH
 }
@@ -252,7 +257,7 @@ fn date(days: i64) -> (i64, i64, i64) {
     const IN_400_YEARS: i64 = 4 * IN_100_YEARS + 1;
     let days = days + DAYS_BEFORE_EPOCH;
     let (eras, days) = (days / IN_400_YEARS, days % IN_400_YEARS);
-    // Without the leap days before, every year has 365 days.
+    // Subtract the leap days so far, so that every year has 365 days.
     let leap_days = days / (IN_4_YEARS - 1) - days / IN_100_YEARS + days / (IN_400_YEARS - 1);
     let year = (days - leap_days) / 365;
     let day_of_year = days - (year * 365 + year / 4 - year / 100);

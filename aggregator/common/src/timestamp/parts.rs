@@ -1,17 +1,17 @@
-//! The parts of a date and time as a text gives them, and the instant that they name.
+//! The parsed fields of a date and time, and their conversion to an instant.
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone, TimeZoneDatabase};
 
-/// Why a text names no instant.
+/// Why a text cannot be converted to an instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unread {
     NoTime,
-    /// As in `01/02/2026`.
+    /// The order of day and month is ambiguous, as in `01/02/2026`.
     AmbiguousOrder,
-    /// As in syslog's `Jan  1 12:00:01`.
+    /// The year is missing, as in syslog's `Jan  1 12:00:01`.
     NoYear,
-    /// As `CST`, which is used in China, Cuba and North America.
+    /// The zone's abbreviation is ambiguous: `CST` is used in China, Cuba and North America.
     AmbiguousZone,
 }
 
@@ -20,10 +20,10 @@ pub struct Parts<'t> {
     pub year: Option<i16>,
     pub month: i8,
     pub day: i8,
-    /// In place of month and day.
+    /// If set, this is used instead of `month` and `day`.
     pub day_of_year: Option<i16>,
     pub hour: i8,
-    /// `Some` if the hour is on a clock of 12 hours.
+    /// `Some` if the hour is on a 12-hour clock.
     pub is_pm: Option<bool>,
     pub minute: i8,
     pub second: i8,
@@ -41,10 +41,10 @@ pub enum Zone<'t> {
     Name(&'t str),
 }
 
-/// What completes a text that lacks its zone or its year.
+/// The information that supplies a text's missing zone or year.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Context<'z> {
-    /// `None` for UTC.
+    /// The default zone. `None` means UTC.
     pub zone: Option<&'z TimeZone>,
     /// The record's Kafka timestamp.
     pub sent_ms: Option<i64>,
@@ -82,7 +82,8 @@ const ABBREVIATIONS: [(&str, i32); 27] = [
     ("PST", -8),
 ];
 
-/// How far a time without a year may lie after its record's timestamp. A later one is of last year.
+/// How far a time without a year may be ahead of its record's timestamp. Beyond that, it is placed
+/// in the previous year.
 const YEARLESS_AHEAD_MS_MAX: i64 = 7 * 86_400_000;
 
 impl Parts<'_> {
@@ -94,7 +95,7 @@ impl Parts<'_> {
         let sent = jiff::Timestamp::from_millisecond(sent_ms).map_err(|_| Unread::NoYear)?;
         let year = Offset::UTC.to_datetime(sent).year();
         let mut failure = Unread::NoTime;
-        // 29 February needs up to four steps back.
+        // Try up to four earlier years, since 29 February exists only in leap years.
         for year in (year - 4..=year + 1).rev() {
             match self.instant_in(year, context) {
                 Ok(time) if time <= sent_ms + YEARLESS_AHEAD_MS_MAX => return Ok(time),
@@ -142,9 +143,9 @@ impl Parts<'_> {
 }
 
 impl Context<'_> {
-    /// The instant at which the zone's clocks show `local`. A time that the clocks skip has the
-    /// offset of before, as in Java. One that they show twice is the first, unless the record was
-    /// sent around the second.
+    /// Converts a local time in the zone to an instant. A time in a DST gap uses the offset before
+    /// the gap, as in Java. A time that occurs twice is the first occurrence, unless the record's
+    /// timestamp is near the second.
     pub fn instant_of(self, local: DateTime) -> Result<i64, Unread> {
         let Some(zone) = self.zone else {
             return at_offset(local, 0);
@@ -165,7 +166,7 @@ impl Context<'_> {
     }
 }
 
-/// The offset that an abbreviation has in the declared zone, or else everywhere.
+/// The UTC offset of an abbreviation in seconds, from the declared zone or else `ABBREVIATIONS`.
 fn offset_of(abbreviation: &str, local: DateTime, zone: Option<&TimeZone>) -> Option<i32> {
     let in_zone = zone.and_then(|zone| {
         let instants = zone.to_ambiguous_timestamp(local);

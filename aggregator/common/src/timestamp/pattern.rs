@@ -1,7 +1,7 @@
 //! `time.format`: a pattern of Java's `DateTimeFormatter`, or of strftime if it has a `%`.
 //!
-//! Both become the same list of pieces. Reading is lenient where that cannot change the meaning:
-//! in letter case, padding, the number of blanks, and the number of digits in a fraction.
+//! Both syntaxes compile to the same list of pieces. Parsing is lenient where that cannot change
+//! the meaning: in letter case, padding, the number of blanks, and the number of fraction digits.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -33,7 +33,7 @@ enum Piece {
     Second,
     Fraction,
     Zone,
-    /// Java's `[…]`. It has no such piece inside.
+    /// Java's optional section `[…]`. Optional sections are not nested.
     Optional(Vec<Piece>),
 }
 
@@ -59,7 +59,7 @@ impl TimePattern {
         self.0.contains(&Piece::Year) || self.0.contains(&Piece::ShortYear)
     }
 
-    /// `None` unless the whole text has this pattern.
+    /// Parses `text` with this pattern. `None` unless the whole text matches.
     pub fn read<'t>(&self, text: &'t str) -> Option<Parts<'t>> {
         let (mut text, mut parts) = (Scanner(text.trim()), Parts::default());
         read_pieces(&self.0, &mut text, &mut parts)?;
@@ -106,7 +106,7 @@ fn read_pieces<'t>(pieces: &[Piece], text: &mut Scanner<'t>, parts: &mut Parts<'
     Some(())
 }
 
-/// Many writers leave out a fraction of zero, so the point with its digits is optional.
+/// Makes the decimal point and its digits optional, since many writers omit a fraction of zero.
 fn with_optional_fraction(mut pieces: Vec<Piece>) -> Vec<Piece> {
     let is_fraction = |pair: &[Piece]| matches!(pair, [Piece::Letter('.' | ','), Piece::Fraction]);
     if let Some(at) = pieces.windows(2).position(is_fraction) {
@@ -148,7 +148,7 @@ fn of_strftime(letters: &mut Peekable<Chars<'_>>) -> Result<Vec<Piece>, String> 
             push_letter(&mut pieces, letter);
             continue;
         }
-        // Flags and widths matter for writing only.
+        // Skip flags and widths, which matter only for formatting.
         let flags = std::iter::from_fn(|| letters.next_if(|it| "-_^#:.0123456789".contains(*it)));
         if flags.filter(|flag| *flag == '.').count() > 0 {
             pieces.push(Piece::Letter('.'));
@@ -197,7 +197,7 @@ fn strftime_piece(letter: char) -> Result<Piece, String> {
     })
 }
 
-/// `is_optional` says that the letters are behind a `[`.
+/// Parses a Java pattern. `is_optional` is true inside an optional section, after its `[`.
 fn of_java(letters: &mut Peekable<Chars<'_>>, is_optional: bool) -> Result<Vec<Piece>, String> {
     let mut pieces = Vec::new();
     let mut is_quoted = false;
@@ -208,7 +208,8 @@ fn of_java(letters: &mut Peekable<Chars<'_>>, is_optional: bool) -> Result<Vec<P
             '[' if is_optional => return Err("has [ ] within [ ]".to_owned()),
             '[' => pieces.push(Piece::Optional(of_java(letters, true)?)),
             ']' if is_optional => return Ok(pieces),
-            // No field has this letter, and people often leave out its quotes.
+            // Accept `T` as a literal: it is not a pattern letter, and users often forget to quote
+            // it.
             'T' => push_letter(&mut pieces, letter),
             _ if letter.is_ascii_alphabetic() => {
                 let count = 1 + std::iter::from_fn(|| letters.next_if_eq(&letter)).count();

@@ -1,4 +1,4 @@
-//! Reads the value of a time field by the settings `unit`, `format` and `time_zone`.
+//! Parses the value of a time field according to the settings `unit`, `format` and `time_zone`.
 
 use std::fmt;
 
@@ -19,17 +19,17 @@ pub const PLAUSIBLE_MS: std::ops::Range<i64> = 315_532_800_000..7_258_118_400_00
 
 pub(super) const UNITS: [Unit; 4] = [Unit::S, Unit::Ms, Unit::Us, Unit::Ns];
 
-/// How the values of a time field are read. The default has no settings.
+/// The settings for parsing a time field. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimeReading {
     pub unit: Option<Unit>,
-    /// The pattern, with its text.
+    /// The text of the pattern, and its parsed form.
     pub format: Option<(String, TimePattern)>,
     pub zone: Option<TimeZone>,
 }
 
 impl TimeReading {
-    /// `Err` says what is wrong with the format or the zone.
+    /// Parses the settings. The error describes what is wrong with the format or the zone.
     pub fn new(
         unit: Option<Unit>,
         format: Option<&str>,
@@ -53,8 +53,9 @@ impl TimeReading {
         self.format.is_none() && self.zone.is_none()
     }
 
-    /// The milliseconds since the epoch. `sent_ms` is the record's Kafka timestamp, which supplies
-    /// a missing year. `Err` holds no data of the record, so that reasons can be counted.
+    /// Converts a value to epoch milliseconds. `sent_ms` is the record's Kafka timestamp, which
+    /// supplies a missing year. The error has no record data, so that errors can be counted by
+    /// their text.
     #[inline]
     pub fn read(&self, value: &Value<'_>, sent_ms: i64) -> Result<i64, &'static str> {
         match value {
@@ -78,8 +79,8 @@ impl TimeReading {
         }
     }
 
-    /// True if a value that was read as `time_ms` is a local time that the clocks show twice, and
-    /// the record's timestamp does not say which one is meant.
+    /// True if `value`, which was read as `time_ms`, is a local time that occurs twice when the
+    /// clocks go back, and the record's timestamp does not show which occurrence is meant.
     #[inline]
     pub fn is_repeated(&self, value: &Value<'_>, time_ms: i64, sent_ms: i64) -> bool {
         const SHIFT_MS_MAX: i64 = 2 * 3_600_000;
@@ -105,14 +106,15 @@ impl TimeReading {
         self.zone.as_ref()
     }
 
-    /// True if the format leaves the year to the record's timestamp.
+    /// True if the format has no year, so that the record's timestamp must supply it.
     #[inline]
     pub fn lacks_year(&self) -> bool {
         let format = self.format.as_ref();
         format.is_some_and(|(_, pattern)| !pattern.has_year())
     }
 
-    /// Reads the argument of a function. `zone` applies if the text names none.
+    /// Parses a function's text argument to epoch milliseconds. `zone` applies if the text has
+    /// none.
     #[inline]
     pub fn read_text_in(
         &self,
@@ -135,7 +137,8 @@ impl TimeReading {
     fn read_in_context(&self, text: &str, context: Context<'_>) -> Result<i64, &'static str> {
         let instant = match &self.format {
             None => read_in(text, context),
-            // A text with its own offset needs no pattern. Binary timestamps arrive in that form.
+            // Also accept a text with its own offset that the pattern rejects. Binary timestamps
+            // arrive in that form.
             Some((_, pattern)) => pattern
                 .read(text)
                 .or_else(|| spellings::read(text).ok().filter(|it| has_offset(it.zone)))
@@ -161,13 +164,14 @@ impl TimeReading {
         }
     }
 
-    /// A whole number without a unit: an epoch, or the digits of a date such as 20260101120001.
+    /// Reads an integer without a unit: an epoch time, or the digits of a date such
+    /// as 20260101120001.
     fn read_whole(&self, number: i64, sent_ms: i64) -> Result<i64, &'static str> {
         let epoch = || UNITS.iter().find_map(|it| plausible(whole_ms(number, *it)));
         let digits = || self.read_text(&number.to_string(), sent_ms).ok();
         let time = match self.format {
             Some(_) => digits().or_else(epoch),
-            // Eight digits may be a date, but are more likely a counter.
+            // Do not read eight digits as a date, since they are more likely a counter.
             None => epoch().or_else(|| (number > 99_999_999).then(digits)?),
         };
         time.ok_or(NO_EPOCH)
@@ -190,14 +194,15 @@ impl TimeReading {
         }
     }
 
-    /// Goes by the digits that JSON would have, so that both give the same millisecond.
+    /// Reads a double by the decimal digits that it has in JSON, so that both give the same
+    /// millisecond.
     #[inline(never)]
     fn read_double(&self, number: f64) -> Result<i64, &'static str> {
         self.read_epoch(Decimal::parse(&number.to_string()).unwrap_or(Decimal::from(-1)))
     }
 }
 
-/// The settings, as they stand in the text that identifies a job's state.
+/// Formats the settings for the text that identifies a job's state.
 impl fmt::Display for TimeReading {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:?}", self.unit)?;

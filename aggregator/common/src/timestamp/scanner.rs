@@ -1,4 +1,4 @@
-//! Takes the numbers, names and zones of a date and time off the front of a text.
+//! A scanner that consumes the numbers, names and zones of a timestamp from the front of a text.
 
 use std::ops::RangeInclusive;
 
@@ -28,12 +28,12 @@ const WEEKDAYS: [&str; 7] = [
     "sunday",
 ];
 
-/// The unread text. A method that finds nothing takes nothing. Letter case never matters.
+/// The remaining text. A method that does not match consumes nothing. Matching ignores case.
 #[derive(Clone, Copy)]
 pub struct Scanner<'t>(pub &'t str);
 
 impl<'t> Scanner<'t> {
-    /// Runs several steps, and takes nothing unless all succeed.
+    /// Runs `read`, and consumes its input only if it succeeds.
     pub fn attempt<T>(&mut self, read: impl FnOnce(&mut Scanner<'t>) -> Option<T>) -> Option<T> {
         let mut ahead = *self;
         let found = read(&mut ahead)?;
@@ -61,7 +61,7 @@ impl<'t> Scanner<'t> {
         self.0.bytes().take_while(u8::is_ascii_digit).count()
     }
 
-    /// Takes as many digits as there are and `digits` allows.
+    /// Consumes a number, greedily, whose count of digits is in the range `digits`.
     pub fn number<T: std::str::FromStr>(&mut self, digits: RangeInclusive<usize>) -> Option<T> {
         let count = self.digits_ahead().min(*digits.end());
         let (number, rest) = self.0.split_at(count);
@@ -70,13 +70,13 @@ impl<'t> Scanner<'t> {
         Some(number)
     }
 
-    /// A year of two digits, from 1969 to 2068 as in POSIX.
+    /// Consumes a two-digit year, and maps it to 1969 to 2068 as in POSIX.
     pub fn short_year(&mut self) -> Option<i16> {
         let year: i16 = self.number(2..=2)?;
         Some(if year < 69 { 2000 + year } else { 1900 + year })
     }
 
-    /// The milliseconds of the digits after a decimal point.
+    /// Consumes the digits after a decimal point, and returns them as milliseconds.
     pub fn fraction(&mut self) -> Option<i16> {
         let count = self.digits_ahead();
         let first: i16 = self.number(1..=3)?;
@@ -84,7 +84,7 @@ impl<'t> Scanner<'t> {
         Some(first * 10_i16.pow(3_usize.saturating_sub(count) as u32))
     }
 
-    /// The number of a month from its English name, whole or cut to at least three letters.
+    /// Consumes an English month name, or at least its first three letters, and returns its number.
     pub fn month(&mut self) -> Option<i8> {
         self.name(&MONTHS).map(|at| at as i8 + 1)
     }
@@ -105,7 +105,7 @@ impl<'t> Scanner<'t> {
         Some(at)
     }
 
-    /// True for PM.
+    /// Consumes AM or PM, and returns true for PM.
     pub fn half_of_day(&mut self) -> Option<bool> {
         let halves = [("am", false), ("pm", true), ("a.m.", false), ("p.m.", true)];
         halves.into_iter().find_map(|(word, is_pm)| {
@@ -116,7 +116,7 @@ impl<'t> Scanner<'t> {
         })
     }
 
-    /// `+01:00`, `GMT+1`, `Z`, `CET` or `Europe/Paris`.
+    /// Consumes a zone such as `+01:00`, `GMT+1`, `Z`, `CET` or `Europe/Paris`.
     pub fn zone(&mut self) -> Option<Zone<'t>> {
         let offset = self.attempt(|text| {
             let _ = text.word("UTC").or_else(|| text.word("GMT"));

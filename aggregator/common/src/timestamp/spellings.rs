@@ -1,4 +1,4 @@
-//! The spellings of a date and time that need no pattern, because they have one meaning.
+//! Parses the date and time formats that need no pattern, because they are unambiguous.
 //!
 //! ```text
 //! 2026-01-01 13:00:03,250 +0100       2026/01/01 12:00:05      20260101T120005Z
@@ -37,8 +37,9 @@ pub fn read(text: &str) -> Result<Parts<'_>, Unread> {
     }
 }
 
-/// True for `01/02/2026` and `26-Jan-01`, whatever the numbers are: a job that read the 13th and
-/// refused the 12th would fail long after it was tested. With a weekday, the latter is HTTP's.
+/// True for dates shaped like `01/02/2026` or `26-Jan-01`, whatever the numbers: a job that
+/// accepted the 13th and rejected the 12th would fail long after it was tested. After a weekday,
+/// the second shape is HTTP's date format, which is unambiguous.
 fn has_ambiguous_order(mut text: Scanner<'_>, has_weekday: bool) -> bool {
     let mut read = || {
         text.number::<u8>(1..=2)?;
@@ -55,7 +56,7 @@ fn has_ambiguous_order(mut text: Scanner<'_>, has_weekday: bool) -> bool {
     read().unwrap_or(false)
 }
 
-/// `2026-01-01`, `2026/1/1`, `2026.01.01` or `2026-Jan-01`.
+/// Parses `2026-01-01`, `2026/1/1`, `2026.01.01` or `2026-Jan-01`.
 fn year_first(text: &mut Scanner<'_>, parts: &mut Parts<'_>) -> Option<()> {
     parts.year = Some(text.number(4..=4)?);
     let separator = text.one_of("-/. ")?;
@@ -66,7 +67,7 @@ fn year_first(text: &mut Scanner<'_>, parts: &mut Parts<'_>) -> Option<()> {
     (text.digits_ahead() == 0).then_some(())
 }
 
-/// `20260101`, which a time may follow at once.
+/// Parses a date such as `20260101`. A time may follow without a separator.
 fn digits_only(text: &mut Scanner<'_>, parts: &mut Parts<'_>) -> Option<()> {
     parts.year = Some(
         text.number(4..=4)
@@ -77,7 +78,7 @@ fn digits_only(text: &mut Scanner<'_>, parts: &mut Parts<'_>) -> Option<()> {
     Some(())
 }
 
-/// `01/Jan/2026`, `1 January 2026` or `01-Jan-26`.
+/// Parses `01/Jan/2026`, `1 January 2026` or `01-Jan-26`.
 fn day_first(text: &mut Scanner<'_>, parts: &mut Parts<'_>) -> Option<()> {
     parts.day = day(text)?;
     text.one_of("/-.");
@@ -95,7 +96,7 @@ fn day_first(text: &mut Scanner<'_>, parts: &mut Parts<'_>) -> Option<()> {
     Some(())
 }
 
-/// `Jan 1, 2026`, or `Jan  1` with the year after the time.
+/// Parses `Jan 1, 2026`, or `Jan  1` if the year follows the time.
 fn month_first(text: &mut Scanner<'_>, parts: &mut Parts<'_>) -> Option<()> {
     parts.month = text.month()?;
     text.one_of("/-.");
@@ -119,7 +120,7 @@ fn year(text: &mut Scanner<'_>) -> Option<i16> {
     text.number(4..=4)
 }
 
-/// Reads all that follows the date. A date alone is its midnight.
+/// Parses everything after the date. A date without a time means midnight.
 fn after_date<'t>(text: &mut Scanner<'t>, parts: &mut Parts<'t>) -> Option<()> {
     if text.0.is_empty() {
         return Some(());
@@ -131,7 +132,7 @@ fn after_date<'t>(text: &mut Scanner<'t>, parts: &mut Parts<'t>) -> Option<()> {
     time_of_day(text, parts)?;
     text.blanks();
     parts.is_pm = text.half_of_day();
-    // The year of `date` follows the zone, and that of git's log precedes it.
+    // The year may precede the zone, as in `git log`, or follow it, as in the output of `date`.
     parts.year = parts.year.or_else(|| text.attempt(year));
     text.blanks();
     parts.zone = text.zone().unwrap_or_default();
@@ -152,7 +153,7 @@ fn time_of_day(text: &mut Scanner<'_>, parts: &mut Parts<'_>) -> Option<()> {
         parts.hour = text.number(1..=2)?;
         let separator = text.one_of(":.")?;
         parts.minute = text.number(2..=2)?;
-        // `12.30` alone may be a decimal number of hours.
+        // Seconds are optional only with `:`, since `12.30` alone may be a decimal number of hours.
         if separator == ':' && !text.0.starts_with(':') {
             return Some(());
         }
@@ -165,7 +166,8 @@ fn time_of_day(text: &mut Scanner<'_>, parts: &mut Parts<'_>) -> Option<()> {
     Some(())
 }
 
-/// Go writes `+0530 IST m=+0.01`, and JavaScript `GMT+0100 (Central European Standard Time)`.
+/// Skips the text that some writers add after an offset, as in Go's `+0530 IST m=+0.01` and
+/// JavaScript's `GMT+0100 (Central European Standard Time)`.
 fn skip_remarks_on_offset(text: &mut Scanner<'_>) {
     text.attempt(|text| {
         text.word(" ")?;

@@ -1,8 +1,8 @@
-//! The JSON of numbers and texts, which most results consist of.
+//! Fast JSON output for numbers and strings, which make up most results.
 
 use crate::decimal::DECIMAL_DIGITS_MAX;
 
-/// A sign, a zero, a point and the fraction digits.
+/// The longest text of a number: a sign, a zero, a point and the fraction digits.
 const NUMBER_BYTES_MAX: usize = DECIMAL_DIGITS_MAX as usize + 3;
 
 /// The digits of the numbers from 00 to 99.
@@ -15,7 +15,7 @@ const PAIRS: [[u8; 2]; 100] = {
     pairs
 };
 
-/// Passes `mantissa / 10^scale` to `write` as `Decimal` shows it, in a fraction of the time.
+/// Formats `mantissa / 10^scale` like `Decimal`'s `Display`, but faster, and passes it to `write`.
 #[inline]
 pub fn spell_number(mantissa: i64, scale: u32, write: impl FnOnce(&[u8])) {
     let (mantissa, scale) = super::without_trailing_zeros(mantissa, scale);
@@ -47,10 +47,10 @@ pub fn spell_number(mantissa: i64, scale: u32, write: impl FnOnce(&[u8])) {
     write(&text[start..]);
 }
 
-/// True if a text stands in JSON as it is.
+/// True if `text` can be written in a JSON string without escaping.
 #[inline]
 pub fn needs_no_escapes(text: &[u8]) -> bool {
-    // Without an early exit, the compiler checks many bytes at once.
+    // There is no early exit, so that the compiler can vectorise the loop.
     let is_special = |byte: u8| u8::from(byte < 0x20) | u8::from(byte == b'"' || byte == b'\\');
     text.iter().fold(0, |any, byte| any | is_special(*byte)) == 0
 }

@@ -35,13 +35,14 @@ pub use spelling::{
     read_number, sortable_text,
 };
 
-/// The years 1980 to 2199 in milliseconds. Only such a number is compared with a timestamp: any
-/// other is in another unit.
+/// The years 1980 to 2199 in milliseconds. Only a number in this range can be compared with a
+/// timestamp, since any other must be in another unit.
 const COMPARABLE_MS: std::ops::Range<i64> = 315_532_800_000..7_258_118_400_000;
 
 /// A value; strings and bytes borrow from the record where they can.
 #[derive(Clone, Debug)]
-// After a tag of one byte, a move would copy the rest in unaligned pieces, which stalls.
+// Use an 8-byte tag: after a 1-byte tag, a move would copy the rest in unaligned pieces, which
+// stalls the CPU.
 #[repr(u64)]
 pub enum Value<'a> {
     Null,
@@ -53,7 +54,7 @@ pub enum Value<'a> {
     Bytes(Cow<'a, [u8]>),
     /// A list, as valid JSON text. Lists are equal if their texts are.
     List(Cow<'a, str>),
-    /// An object, like a list.
+    /// An object, as valid JSON text. Objects are equal if their texts are.
     Object(Cow<'a, str>),
     /// Milliseconds since the epoch.
     Timestamp(i64),
@@ -105,7 +106,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Like [`Value::type_name`], for a value that is no number where one is needed.
+    /// Like [`Value::type_name`], for the error that a number was expected. It is more specific for
+    /// digits with a comma or a unit.
     pub fn name_as_no_number(&self) -> &'static str {
         match self {
             Value::String(text) if is_number_with_comma(text) => Fault::DigitsWithComma.text(),
@@ -114,7 +116,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The value where only a number makes sense: a number, or the one that a text spells.
+    /// Coerces the value to a number: a number is returned as it is, and a text is parsed.
     pub fn to_number(&self) -> Option<Value<'static>> {
         match self {
             Value::String(text) => read_number(text),
@@ -149,7 +151,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A whole number in the `i64` range becomes [`Value::Int`].
+    /// Converts a decimal to a value. One with scale 0 in the `i64` range becomes [`Value::Int`].
     #[inline]
     pub fn from_decimal(decimal: Decimal) -> Value<'static> {
         if decimal.scale() == 0
@@ -185,7 +187,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The same value borrowing this one's text: no allocation.
+    /// A copy that borrows this value's text, and so does not allocate.
     #[inline]
     pub fn reborrow(&self) -> Value<'_> {
         match self {
@@ -226,9 +228,10 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The comparison in expressions. A decimal that meets a double becomes the nearest double
-    /// first, as in Flink: otherwise no double would ever equal `19.99`. A text that meets a number
-    /// is the number that it spells, and times are compared as instants.
+    /// The comparison that expressions use. A decimal that is compared with a double is first
+    /// converted to the nearest double, as in Flink: otherwise no double would ever equal `19.99`.
+    /// A text that is compared with a number is parsed as a number, and times are compared as
+    /// instants.
     #[inline]
     pub fn compare_as_written(&self, other: &Value<'_>) -> Option<Ordering> {
         match (self, other) {
@@ -312,8 +315,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The canonical encoding of a whole number or a text of up to ten bytes, as a little-endian
-    /// number, with its length.
+    /// The canonical encoding of an integer or a text of up to ten bytes, packed into a
+    /// little-endian `u128`, and its length in bytes. `None` for other values.
     #[inline]
     pub fn encode_short(&self) -> Option<(u128, usize)> {
         match self {
@@ -350,8 +353,9 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Like [`Value::decode`] for the frequent kinds, but passes the value on where it is made.
-    /// That saves a copy, whose loads would wait for the stores. Returns false for other kinds.
+    /// A fast path of [`Value::decode`] for integers, decimals and strings; returns false for other
+    /// types. Passing the value straight to `keep` saves a copy, whose loads would stall on the
+    /// preceding stores.
     #[inline(always)]
     pub fn decode_usual(input: &mut &'a [u8], mut keep: impl FnMut(Value<'a>)) -> bool {
         let Some((tag, mut rest)) = input.split_first() else {
@@ -373,8 +377,8 @@ impl<'a> Value<'a> {
         kept.map(|()| *input = rest).is_some()
     }
 
-    /// The length of the encoded value at the front of `input`. The columns of
-    /// `physical-plan/events/tuple.rs` have a length like that of a string.
+    /// The length of the encoded value at the front of `input`. The extra tags of
+    /// `physical-plan/events/tuple.rs` have a length prefix like a string's.
     #[inline]
     pub fn encoded_length(input: &[u8]) -> Option<usize> {
         Some(match input.split_first()? {
@@ -576,7 +580,7 @@ pub fn encode_text(utf8: &[u8], out: &mut Vec<u8>) {
 #[inline]
 fn encode_bytes(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(tag);
-    // Values come from records, which Kafka bounds below 2 GiB.
+    // The length fits a `u32`: values come from records, which Kafka limits to under 2 GiB.
     out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.extend_from_slice(bytes);
 }

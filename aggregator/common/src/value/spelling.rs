@@ -1,4 +1,4 @@
-//! The number or the instant that a text spells.
+//! Interprets texts as numbers or instants, for comparing and sorting them.
 
 use std::cmp::Ordering;
 
@@ -6,11 +6,11 @@ use super::Value;
 use crate::decimal::{Decimal, DecimalError};
 use crate::timestamp::{Epoch, read_timestamp, timestamp_text};
 
-/// The units that logs write after durations, sizes and shares.
+/// The unit suffixes of durations, sizes and percentages that are common in logs.
 const UNITS: &str = "ns us µs ms s m h % B kB KB MB GB KiB MiB GiB Ki Mi Gi";
 
-/// The number in a text such as ` 12 `, `+5`, `.5` or `1E3`: exact if 38 digits hold it, otherwise
-/// the nearest double. `NaN` and the infinities are no numbers here.
+/// Parses a text such as ` 12 `, `+5`, `.5` or `1E3`: exactly if it fits in 38 digits, otherwise as
+/// the nearest double. `NaN` and the infinities are rejected.
 pub fn read_number(text: &str) -> Option<Value<'static>> {
     let text = text.trim();
     if let Ok(whole) = text.parse() {
@@ -23,15 +23,15 @@ pub fn read_number(text: &str) -> Option<Value<'static>> {
     }
 }
 
-/// `None` if the number is beyond the range of doubles.
+/// Parses a number as the nearest double. `None` if it is beyond the range of doubles.
 #[inline]
 pub fn nearest_double(number: &str) -> Option<Value<'static>> {
     let double: f64 = number.parse().ok()?;
     double.is_finite().then_some(Value::Double(double))
 }
 
-/// The value of a number with more than 38 digits. A whole one that no double spells is an
-/// identifier, and stays text so that it keeps its digits.
+/// Parses a number with more than 38 digits as a double. An integer that would lose digits is
+/// assumed to be an identifier, and stays a text.
 pub fn long_number(number: &str) -> Option<Value<'static>> {
     let double = nearest_double(number)?;
     let is_whole = !number.contains(['.', 'e', 'E']);
@@ -46,7 +46,8 @@ pub fn is_number_with_comma(text: &str) -> bool {
     text.contains(',') && read_number(&text.replace([',', '.'], "")).is_some()
 }
 
-/// True for a usual spelling of a missing number or time. Among texts it is a text, as `NA` is.
+/// True for a common placeholder for a missing number or time, such as `NA`. In a column of texts
+/// it remains an ordinary text.
 pub fn is_placeholder(text: &str) -> bool {
     const PLACEHOLDERS: [&str; 16] = [
         "-", "--", "---", "–", "—", ".", "..", "?", "na", "n/a", "#n/a", "nan", "nat", "null",
@@ -55,13 +56,13 @@ pub fn is_placeholder(text: &str) -> bool {
     text.len() <= 4 && PLACEHOLDERS.iter().any(|it| it.eq_ignore_ascii_case(text))
 }
 
-/// True for `93ms` and `1.5 GB`.
+/// True for a number with a unit, such as `93ms` or `1.5 GB`.
 pub fn has_unit(text: &str) -> bool {
     let mut numbers = UNITS.split(' ').filter_map(|unit| text.strip_suffix(unit));
     numbers.any(|number| read_number(number).is_some())
 }
 
-/// The milliseconds since the epoch that a text names. Most other texts are told by a few bytes.
+/// Parses a text as epoch milliseconds. Most non-times are rejected cheaply by their first bytes.
 #[inline]
 pub fn read_instant(text: &str) -> Option<i64> {
     may_be_time(text).then(|| read_timestamp(text))?
@@ -72,7 +73,8 @@ impl Value<'_> {
         self.spelled_number().is_some()
     }
 
-    /// The number that a text spells. Most other texts are told by their first byte.
+    /// Parses a string value as a number. Most non-numbers are rejected cheaply by their first
+    /// byte.
     #[inline]
     pub fn spelled_number(&self) -> Option<Value<'static>> {
         let Value::String(text) = self else {
@@ -85,14 +87,14 @@ impl Value<'_> {
             .then(|| read_number(text))?
     }
 
-    /// True for the empty text, and for an [`is_placeholder`]. Any other value is the greater one
-    /// in `max` and `max_by`.
+    /// True for the empty text and for an [`is_placeholder`] text. In `max` and `max_by`, every
+    /// other value ranks above these.
     pub fn is_missing(&self) -> bool {
         matches!(self, Value::String(text) if text.is_empty() || is_placeholder(text))
     }
 
-    /// The value in whose place a text is sorted, if the greatest comes first. The empty text and
-    /// `-` follow all numbers, as they follow all other texts.
+    /// A text's numeric sort key for descending order. The empty text and `-` sort after all
+    /// numbers, as they do after all other texts.
     #[inline]
     pub fn number_descending(&self) -> Option<Value<'static>> {
         match self {
@@ -101,19 +103,21 @@ impl Value<'_> {
         }
     }
 
-    /// Like [`Value::sortable`], for the greatest of some values.
+    /// Like [`Value::sortable`], for finding a maximum: missing values rank below all others.
     #[inline]
     pub fn sortable_for_max(&self) -> Option<Value<'static>> {
         (self.is_missing().then_some(Value::Bool(false))).or_else(|| self.sortable())
     }
 
-    /// The value in whose place a text is sorted: its number, or its [`Value::sortable_time`].
+    /// The sort key that replaces a text: the number that it parses to, or its
+    /// [`Value::sortable_time`].
     pub fn sortable(&self) -> Option<Value<'static>> {
         self.spelled_number().or_else(|| self.sortable_time())
     }
 
-    /// Compares two texts of which one or both spell numbers. All numbers stand in the place of
-    /// `0` among the other texts, so `-` and the empty text are less. `None` beside a time.
+    /// Compares two texts of which at least one is numeric. Against a non-numeric text, a number
+    /// compares like the text `0`, so `-` and the empty text are less. `None` if the other text may
+    /// be a time.
     pub fn compare_numeric_texts(&self, other: &Value<'_>) -> Option<Ordering> {
         let (Value::String(left), Value::String(right)) = (self, other) else {
             return None;
@@ -127,7 +131,7 @@ impl Value<'_> {
         }
     }
 
-    /// Like [`Value::cmp_in_time_order`], with each numeric text in the place of its number.
+    /// Like [`Value::cmp_in_time_order`], but compares numeric texts as numbers.
     pub fn cmp_in_number_order(&self, other: &Value<'_>) -> Ordering {
         let (left, right) = (self.spelled_number(), other.spelled_number());
         let left = left.unwrap_or_else(|| self.reborrow());
@@ -135,7 +139,7 @@ impl Value<'_> {
         order.then_with(|| self.total_cmp(other))
     }
 
-    /// The milliseconds of a timestamp or of a text that spells one, and the digits below them.
+    /// The epoch milliseconds of a timestamp or a time text, and its sub-millisecond digits.
     pub fn instant(&self) -> Option<(i64, &str)> {
         match self {
             Value::Timestamp(time) => Some((*time, "")),
@@ -154,7 +158,8 @@ impl Value<'_> {
         ))
     }
 
-    /// The last or the first millisecond of SQL's years, for PostgreSQL's open ends of periods.
+    /// Maps PostgreSQL's `infinity` and `-infinity` to the last and first millisecond of SQL's
+    /// years.
     pub fn open_end(&self) -> Option<i64> {
         match self {
             Value::String(text) if text == "infinity" => Some(253_402_300_799_999),
@@ -163,13 +168,14 @@ impl Value<'_> {
         }
     }
 
-    /// The time of `infinity` among the times of a sort key, which follow all texts.
+    /// The instant at which the text `infinity` sorts. In a sort key, times follow all texts.
     #[inline]
     pub fn last_instant(&self) -> Option<(i64, u32)> {
         self.open_end().filter(|end| *end > 0).map(|end| (end, 0))
     }
 
-    /// Compares a time with an epoch number in any unit, or with an open end, in either order.
+    /// Compares a time with an epoch number of any unit, or with `infinity` or `-infinity`. The
+    /// time may be either operand.
     #[inline(never)]
     pub fn compare_with_epoch(&self, other: &Value<'_>) -> Option<Ordering> {
         let read = |value: &Value<'_>| {
@@ -183,14 +189,14 @@ impl Value<'_> {
         }
     }
 
-    /// A time as a text such as `2026-03-02T10:01:00.000`. Such texts sort as their times do.
+    /// Formats a time as a text such as `2026-03-02T10:01:00.000`, which sorts in time order.
     #[inline]
     pub fn sortable_time(&self) -> Option<Value<'static>> {
         let (time, below) = self.instant()?;
         Some(Value::String(sortable_text(time, below).into()))
     }
 
-    /// Like [`Value::total_cmp`], with each time in the place of its [`Value::sortable_time`].
+    /// Like [`Value::total_cmp`], but compares each time as its [`Value::sortable_time`].
     pub fn cmp_in_time_order(&self, other: &Value<'_>) -> Ordering {
         let text = |(time, below)| Value::String(sortable_text(time, below).into());
         let order = match (self.instant(), other.instant()) {
@@ -210,8 +216,9 @@ pub fn sortable_text(time: i64, below_millisecond: &str) -> String {
     text + below_millisecond
 }
 
-/// True if a text begins as the spellings of `read_timestamp` do: `2026-03-02`, `20260302T10`,
-/// `02/Mar/2026`, `[02/Mar/2026`, or with the name of a month or a day. Digits alone are no time.
+/// A cheap test whether a text begins like a format of `read_timestamp`: `2026-03-02`,
+/// `20260302T10`, `02/Mar/2026`, `[02/Mar/2026`, or a month or weekday name. Digits alone do not
+/// count as a time.
 #[inline]
 fn may_be_time(text: &str) -> bool {
     let Some(start) = text.as_bytes().first_chunk::<10>() else {
@@ -234,7 +241,7 @@ const NAMES: [&[u8; 3]; 19] = [
     b"Jun", b"Jul", b"Aug", b"Sep", b"Oct", b"Nov", b"Dec",
 ];
 
-/// Compares two texts as instants if both spell times, and otherwise by their bytes.
+/// Compares two texts as instants if both are times, and otherwise by their bytes.
 #[inline]
 pub(super) fn compare_texts(left: &str, right: &str) -> Ordering {
     if may_be_time(right)

@@ -18,7 +18,7 @@ impl Translator<'_> {
         horizon_ms.map_err(|place| call.refusal(place))?;
         let (mut reading, found) = self.scalar_argument(call, 0, Type::Decimal)?;
         if found == Type::Double {
-            // NaN and the infinities are skipped.
+            // Skip NaN and the infinities, for which `x * 0` is not 0.
             reading = format!("CASE WHEN {reading} * 0 = 0 THEN {reading} END");
         }
         let reading = self.filtered(call, reading)?;
@@ -56,8 +56,9 @@ impl Viewed {
     }
 }
 
-/// Rows without a reading have their own partition, so the frame holds the previous reading. LAG
-/// would not do: in Flink, rows of equal times share it.
+/// Adds a counter's step and elapsed time to `query`. Rows without a reading get their own
+/// partition, so the frame holds the previous reading. LAG is unusable: in Flink, rows with equal
+/// times get the same LAG.
 fn steps(number: usize, query: &str, groups: &[String], horizon_ms: Option<i64>) -> String {
     let [reading, step, ms] = ["", "step", "ms"].map(|name| column(name, number));
     let groups = String::from_iter(groups.iter().map(|group| format!("{group}, ")));

@@ -1,6 +1,6 @@
 //! `listagg` and `array_agg` with ORDER BY or DISTINCT.
 //!
-//! Flink sorts only arrays of single values. So each value stands behind a mark: U+0001, its
+//! Flink sorts only arrays of scalars. So each value is prefixed with a mark: U+0001, its
 //! [keys](crate::sort_key), and a space.
 
 use super::ordered::{array_of, element_of};
@@ -26,7 +26,7 @@ impl Translator<'_> {
             let nulls_first = key.nulls_first.unwrap_or(!is_descending);
             keys.push(sort_key(&typed, is_descending, nulls_first));
         }
-        // Elements with equal keys are in their own order, which for `listagg` is that of texts.
+        // Break ties by value. `listagg` needs no key for that, since its values sort as strings.
         let is_array = call.name == "ARRAY_AGG";
         keys.extend((is_array || keys.is_empty()).then(|| sort_key(&value, false, true)));
         let text = match is_array {

@@ -11,7 +11,7 @@ use streamgauge_logical_plan::logical::Operator;
 use crate::expression::{Scope, Translator, Type, Typed};
 
 pub(crate) struct AggregateCall<'e> {
-    /// In upper case.
+    /// The function's name in upper case.
     pub name: &'e str,
     pub is_distinct: bool,
     pub arguments: &'e [&'e Expr],
@@ -54,7 +54,7 @@ impl Translator<'_> {
         }
     }
 
-    /// An aggregate whose result does not depend on the order of the rows.
+    /// Translates an aggregate whose result does not depend on the order of the rows.
     fn builtin(&mut self, call: &AggregateCall, wanted: Type) -> Result<Typed, String> {
         let (name, is_distinct) = (call.name, call.is_distinct);
         let wanted = match name {
@@ -99,7 +99,7 @@ impl Translator<'_> {
                 self.aggregated(name, &[&format!("{distinct}{value}")])?,
                 found,
             ),
-            // A frame may become an array, and Flink cannot order one of booleans.
+            // Cast to INT: a frame may become an array, and Flink cannot order boolean arrays.
             "MIN" | "MAX" if found == Type::Boolean && self.is_in_over() => {
                 let extreme = self.aggregated(name, &[&format!("CAST({value} AS INT)")])?;
                 (format!("({extreme} = 1)"), found)
@@ -132,7 +132,8 @@ impl Translator<'_> {
         })
     }
 
-    /// Flink writes a MULTISET as the same JSON object, but its functions do not take one as a map.
+    /// Translates COLLECT. Flink writes its MULTISET as the same JSON object as a job does, but
+    /// Flink's functions do not accept it as a map, so it is rejected as an operand.
     fn collect(&mut self, call: &AggregateCall, wanted: Type) -> Result<Typed, String> {
         if !matches!(wanted, Type::Unknown | Type::Collection(_)) {
             return Err(call.refusal("as an operand"));
@@ -146,7 +147,7 @@ impl Translator<'_> {
         Ok((sql, Type::Collection("MULTISET<STRING>")))
     }
 
-    /// The `*` of `count(*)` becomes 1.
+    /// Translates the argument at index `at`. The `*` of `count(*)` becomes 1.
     fn call_argument(
         &mut self,
         call: &AggregateCall,
@@ -159,7 +160,7 @@ impl Translator<'_> {
         }
     }
 
-    /// An argument that can be cast to text and back.
+    /// Like `call_argument`, but fails unless the argument can be cast to a string and back.
     fn scalar_argument(
         &mut self,
         call: &AggregateCall,
@@ -169,7 +170,7 @@ impl Translator<'_> {
         scalar(call, self.call_argument(call, at, wanted)?)
     }
 
-    /// The same for an expression of ORDER BY.
+    /// Like `scalar_argument`, for an expression in the call's ORDER BY.
     fn scalar_operand(
         &mut self,
         call: &AggregateCall,
@@ -182,7 +183,7 @@ impl Translator<'_> {
         )
     }
 
-    /// Makes a value NULL in the rows that the call does not take.
+    /// Wraps `value` so that it is NULL in the rows that the call's FILTER or frame excludes.
     fn filtered(&mut self, call: &AggregateCall, mut value: String) -> Result<String, String> {
         if let Some(is_in_frame) = self.viewed.joined_frame {
             value = format!("CASE WHEN {is_in_frame} THEN {value} END");
@@ -208,7 +209,7 @@ impl Translator<'_> {
         matches!(self.operator(), Some(Operator::Over(_)))
     }
 
-    /// True if Flink's OVER hands the rows to an aggregate in their order.
+    /// True if the aggregate runs in Flink's OVER, which passes it the rows in sorted order.
     fn has_sorted_rows(&self) -> bool {
         self.is_in_over() && self.viewed.joined_frame.is_none()
     }
@@ -218,8 +219,8 @@ impl Translator<'_> {
     }
 }
 
-/// Gives a value a column that is no constant and no group, so that it can be NULL in the row that
-/// stands for an empty window.
+/// Wraps a value so that its column is neither a constant nor a grouping key, and can therefore be
+/// NULL in the row that represents an empty window.
 fn of_records(value: &str) -> String {
     format!("CASE WHEN TRUE THEN {value} END")
 }
@@ -231,7 +232,7 @@ fn scalar(call: &AggregateCall, value: Typed) -> Result<Typed, String> {
     }
 }
 
-/// Flink prints a boolean in upper case, and a number with trailing zeros.
+/// Casts a value to a string. Undoes Flink's upper case in booleans and trailing zeros in numbers.
 fn as_text((sql, found): Typed) -> String {
     match found {
         Type::Boolean => format!("LOWER(CAST({sql} AS STRING))"),

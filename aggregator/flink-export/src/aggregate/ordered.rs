@@ -1,9 +1,9 @@
 //! The aggregates that take values in the order of event time.
 //!
-//! Flink's own go by arrival, and some fail in hopping windows or on a repeated key. So each value
-//! becomes a text behind its [position](crate::position). MIN and MAX then find the
-//! first and the last value, and ARRAY_SORT orders all of them. These work in every window and with
-//! retractions. In OVER, Flink has sorted the rows, so its own functions are used.
+//! Flink's versions use arrival order, and some fail in hopping windows or on a repeated key. So
+//! each value becomes a string prefixed with its [position](crate::position). MIN and MAX then find
+//! the first and the last value, and ARRAY_SORT orders all of them. These work in every window and
+//! with retractions. In OVER, Flink has sorted the rows, so its own functions are used.
 
 use super::{AggregateCall, as_text};
 use crate::expression::{Translator, Type, Typed, text_of};
@@ -45,7 +45,7 @@ impl Translator<'_> {
         Ok((format!("CAST({text} AS {})", found.of_results()), found))
     }
 
-    /// `min_by` and `max_by`. The least text of sort key, position and value has the result.
+    /// Translates `min_by` and `max_by` as the minimum of strings of sort key, position and value.
     pub(super) fn by_extreme(
         &mut self,
         call: &AggregateCall,
@@ -125,9 +125,9 @@ impl Translator<'_> {
         Ok((format!("('{{' || {} || '}}')", unmarked(&last)), Type::Text))
     }
 
-    /// An array of the texts that are not NULL, in the order of `key` and then of position. Each is
-    /// behind a mark: U+0001, the key in hexadecimal, a space and the position. Those that
-    /// Flink's OVER has sorted need no mark.
+    /// Builds an array of the non-NULL values of `text`, ordered by `key` and then by position.
+    /// Each is prefixed with a mark: U+0001, the key in hexadecimal, a space and the position. Rows
+    /// that Flink's OVER has already sorted need no mark.
     fn sorted(
         &mut self,
         call: &AggregateCall,
@@ -159,13 +159,13 @@ impl Translator<'_> {
     }
 }
 
-/// A value as a JSON string, for [`array_of`].
+/// Encodes a value as a JSON string, for [`array_of`].
 pub(super) fn element_of(value: Typed) -> String {
     format!("JSON_STRING({})", as_text(value))
 }
 
-/// Reads a JSON array of such strings. As an operand, the array has strings, like all others in an
-/// export.
+/// Parses a JSON array of `element_of` strings into a typed array. As an operand it stays an array
+/// of strings, like every array operand in an export.
 pub(super) fn array_of(json: &str, element: Type, wanted: Type) -> Typed {
     let found = match wanted {
         Type::List => Type::List,

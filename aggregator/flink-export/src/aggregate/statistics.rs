@@ -10,7 +10,7 @@ pub(super) fn is_bivariate(name: &str) -> bool {
 }
 
 impl Translator<'_> {
-    /// The covariance follows from the variances of `x`, `y` and `x + y`.
+    /// Translates CORR, COVAR_… and REGR_…, using the variances of `x`, `y` and `x + y`.
     pub(super) fn bivariate(&mut self, call: &AggregateCall, _: Type) -> Result<Typed, String> {
         let (y, _) = self.call_argument(call, 0, Type::Decimal)?;
         let (x, _) = self.call_argument(call, 1, Type::Decimal)?;
@@ -70,8 +70,9 @@ impl Translator<'_> {
         ))
     }
 
-    /// Flink's functions take no MULTISET, so this searches its text, such as `{3=1, 5=2}`. Other
-    /// values than numbers are in hexadecimal there, which keeps their order.
+    /// Translates MODE by searching the string form of a MULTISET, such as `{3=1, 5=2}`, since
+    /// Flink's functions do not accept one. Non-numeric values are hex-encoded, which keeps their
+    /// order.
     pub(super) fn mode(&mut self, call: &AggregateCall, wanted: Type) -> Result<Typed, String> {
         let (value, found) = self.scalar_argument(call, 0, wanted)?;
         let is_text = found < Type::Whole;
@@ -98,7 +99,7 @@ impl Translator<'_> {
         Ok((sql, found))
     }
 
-    /// Each bit of the result follows from the number of values that have it.
+    /// Translates BIT_AND, BIT_OR and BIT_XOR by counting, for each bit, the values that set it.
     pub(super) fn bits(&mut self, call: &AggregateCall, _: Type) -> Result<Typed, String> {
         let (value, _) = self.call_argument(call, 0, Type::Decimal)?;
         let digits = self.filtered(call, binary_digits_in_flink(&value))?;

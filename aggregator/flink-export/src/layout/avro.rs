@@ -1,7 +1,8 @@
 //! The fields of an Avro schema as columns of Flink's format `avro-confluent`.
 //!
-//! The schema that Flink derives from a table cannot read an enum or a fixed. So a table gets a
-//! reader schema: the used fields of the writer's, each nullable, with no logical type but decimal.
+//! The schema that Flink derives from a table cannot read an enum or a fixed. So each table gets a
+//! reader schema with the used fields of the writer schema, each nullable, and with no logical type
+//! except decimal.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +45,7 @@ fn member(schema: &Schema, record: TypeId, name: &str) -> Option<TypeId> {
     Some(without_null(schema, field.type_id))
 }
 
-/// The other branch of a union with null.
+/// For a union of null and one other type, returns that type. Otherwise returns `id`.
 fn without_null(schema: &Schema, id: TypeId) -> TypeId {
     let Avro::Union(branches) = schema.get(id) else {
         return id;
@@ -90,7 +91,7 @@ fn scalar(schema: &Schema, id: TypeId) -> Option<Stored> {
     })
 }
 
-/// Takes the paths of fields that [`field`] has accepted.
+/// Builds the reader schema for `fields`, whose paths [`field`] must have accepted.
 pub(super) fn reader_schema(schema: &Schema, fields: &Declared) -> String {
     let mut reader = Reader {
         schema,
@@ -103,9 +104,9 @@ pub(super) fn reader_schema(schema: &Schema, fields: &Declared) -> String {
 
 struct Reader<'s> {
     schema: &'s Schema,
-    /// Each use of a record has other fields, so it gets a name of its own.
+    /// A counter for record names. Each use of a record gets its own name, as its fields differ.
     records: usize,
-    /// The enums and fixeds so far. A second use names them.
+    /// The enum and fixed types defined so far. Later uses refer to them by name.
     defined: BTreeSet<TypeId>,
 }
 

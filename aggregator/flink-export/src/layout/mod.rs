@@ -34,13 +34,13 @@ pub enum Layout<'d> {
 pub struct Stored {
     /// The type in Flink's table.
     pub declared: String,
-    /// An expression with `{}` in the place of the field.
+    /// The SQL that converts the stored value, with `{}` as the placeholder for the field.
     conversion: String,
-    /// The type of that expression; `None` for a TIMESTAMP_LTZ.
+    /// The type of `conversion`; `None` for a TIMESTAMP_LTZ.
     pub found: Option<Type>,
 }
 
-/// Paths with the types of their fields in Flink's table.
+/// The types of fields in Flink's table, keyed by path.
 pub type Declared = BTreeMap<Vec<String>, String>;
 
 impl<'d> Layout<'d> {
@@ -91,7 +91,8 @@ impl<'d> Layout<'d> {
         }
     }
 
-    /// `None` if any type will do. `number` is the type for numbers that are stored as text.
+    /// A field's stored type, or `None` if the format allows any. `number` is the type for numbers
+    /// that are stored as text.
     pub fn field(&self, path: &[String], number: &str) -> Result<Option<Stored>, String> {
         let stored = match self {
             Layout::Json | Layout::Changes(_) => return Ok(None),
@@ -143,7 +144,7 @@ impl<'d> Layout<'d> {
         let (format, own) = match self {
             Layout::Json => ("json", vec![lenient, times]),
             Layout::Changes(Dialect::Debezium) => ("debezium-json", vec![lenient, times]),
-            // Both write MySQL's times with a space, which is Flink's default.
+            // Maxwell and Canal write MySQL's times with a space, which is Flink's default format.
             Layout::Changes(Dialect::Maxwell) => ("maxwell-json", vec![lenient]),
             Layout::Changes(Dialect::Canal) => ("canal-json", vec![lenient]),
             Layout::Csv(csv) => {
@@ -167,7 +168,7 @@ impl<'d> Layout<'d> {
         [format].into_iter().chain(own).collect()
     }
 
-    /// What a user of the script has to know or do.
+    /// The note for the user about Flink's limits or requirements with this format, if any.
     pub fn note(&self) -> Option<String> {
         match self {
             Layout::Json | Layout::Plain(_) => None,
@@ -190,7 +191,7 @@ impl<'d> Layout<'d> {
     }
 }
 
-/// The column of a table of which no field is used.
+/// The name of the dummy column in a table whose fields are all unused.
 const NOTHING: &str = "no_field_is_used";
 
 impl Stored {
@@ -202,7 +203,7 @@ impl Stored {
         }
     }
 
-    /// A field that is cast to the type that results of its kind have.
+    /// A field of type `declared` that is cast, if necessary, to the result type of `found`.
     fn widened(declared: &str, found: Type) -> Stored {
         match found.of_results() {
             target if target == declared => Stored::new(declared, "{}", found),
@@ -218,7 +219,7 @@ impl Stored {
         }
     }
 
-    /// An array of such values, or a map with such values; `None` if they need more than a cast.
+    /// An array or map (by `kind`) of this type; `None` if its conversion is more than a cast.
     fn collected(self, kind: Type) -> Option<Stored> {
         let is_cast = self.conversion == "{}" || self.conversion.starts_with("CAST({} AS");
         let declared = match kind {
@@ -233,7 +234,8 @@ impl Stored {
     }
 }
 
-/// Flink's CSV format knows neither blanks around cells nor the spellings of booleans; casts do.
+/// Reads a CSV cell as STRING and casts it. Unlike a cast, Flink's CSV format accepts neither
+/// surrounding spaces nor the various spellings of booleans.
 fn of_cell(kind: CsvType, number: &str) -> Stored {
     let cast = |target| format!("TRY_CAST(TRIM({{}}) AS {target})");
     match kind {
@@ -252,7 +254,7 @@ fn of_plain(plain: Plain) -> Stored {
     }
 }
 
-/// Declares fields, given in the order of their paths. Objects become rows.
+/// The column definitions for `fields`, which are sorted by path. Objects become ROW types.
 fn nested(fields: &[(&[String], &str)]) -> Vec<String> {
     let column = |same: &[(&[String], &str)]| {
         let (path, declared) = same.first()?;

@@ -64,7 +64,7 @@ pub(super) fn field(
     }
 }
 
-/// A column for a table of which no field is used.
+/// Picks any supported field as the column of a table whose fields are all unused.
 pub(super) fn any_field(message: &MessageDescriptor) -> Result<(String, Stored), String> {
     let mut fields = message.fields();
     let found = fields.find_map(|field| Some((field.name().to_owned(), stored(&field)?)));
@@ -91,7 +91,7 @@ fn scalar(kind: &Kind) -> Option<Stored> {
         Kind::Float => Stored::widened("FLOAT", Type::Double),
         Kind::Double => Stored::widened("DOUBLE", Type::Double),
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Stored::widened("INT", Type::Whole),
-        // Java has no unsigned integers.
+        // Java reads unsigned integers as signed, so map negative values back.
         Kind::Uint32 | Kind::Fixed32 => {
             let unsigned = "MOD({} + 4294967296, 4294967296)";
             Stored::new("INT", unsigned, Type::Whole)

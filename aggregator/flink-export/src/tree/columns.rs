@@ -16,7 +16,7 @@ use crate::{literal, quoted};
 const NO_WINDOW: &str = "Flink SQL does not know the window of these rows; select its bounds";
 
 impl Translator<'_> {
-    /// The value of a name in an expression of the operator `at`.
+    /// Resolves a name in an expression of operator `at` to a column of its input's view.
     pub fn operand(
         &mut self,
         at: usize,
@@ -43,7 +43,7 @@ impl Translator<'_> {
         let (parts, found) = match self.nodes[at].relation.operator {
             Operator::Union => self.of_union(at, want, wanted)?,
             _ => match self.compute(at, want, wanted)? {
-                // Flink refuses a column that has no type.
+                // Cast a bare NULL, since Flink rejects a column without a type.
                 (sql, _) if sql == "NULL" => (
                     vec![format!("CAST(NULL AS {})", wanted.of_results())],
                     wanted,
@@ -74,7 +74,8 @@ impl Translator<'_> {
         Ok((name, found))
     }
 
-    /// A column that is only passed on keeps its name. Others get one that no other view has.
+    /// Adds a column to the view of operator `at`, and returns its name. A column that is passed
+    /// through keeps its name, and any other gets a name that is unique across views.
     pub(super) fn select(&mut self, at: usize, parts: Vec<String>, hint: &str) -> String {
         let node = &self.nodes[at];
         let has = |node: &Node, name: &String| node.selected.values().any(|own| own == name);
@@ -102,7 +103,7 @@ impl Translator<'_> {
             .0)
     }
 
-    /// A column as an expression over what the view's FROM has.
+    /// The SQL for the wanted column of operator `at`, over the columns of its view's FROM clause.
     pub(super) fn compute(
         &mut self,
         at: usize,
@@ -128,7 +129,8 @@ impl Translator<'_> {
             {
                 Err("in Flink SQL, OVER by a key that is no time gives rows without a time".into())
             }
-            // A record keeps its own `_time`, which is not that of a joined row or of a window.
+            // Take `_time` from the input: it is the record's time, not the joined row's or
+            // window's.
             (
                 Operator::Join(_) | Operator::Filter(_) | Operator::Windows(_),
                 Want::Column(input, Origin::EventTime),
@@ -236,7 +238,7 @@ impl Translator<'_> {
         Ok((bound, Type::Unknown))
     }
 
-    /// A bound of the window that the input's rows have already, as an operand of GROUP BY.
+    /// The time or a window bound of input rows that are already windowed, as a GROUP BY operand.
     pub(super) fn group_by_input(&mut self, at: usize, want: &Want) -> Result<String, String> {
         let bound = self.of_input(at, 0, want)?;
         Ok(self.within(at, |this| this.view(bound)))
@@ -249,7 +251,7 @@ impl Translator<'_> {
         wanted: Type,
     ) -> Result<(Vec<String>, Type), String> {
         let (mut parts, mut common) = (Vec::new(), wanted);
-        // The first round finds the type of the parts that have one, and the second tells the rest.
+        // Two passes: the first finds the common type, and the second applies it to untyped parts.
         for _ in 0..2 {
             let inputs = self.nodes[at].inputs.clone().into_iter();
             let provided = inputs.map(|input| self.provide(input, want, common));

@@ -1,7 +1,7 @@
-//! `empty: zero`, which a job with gap filling has. Flink has no windows without rows.
+//! Exports `empty: zero`, which a job with gap filling has. Flink emits no empty windows.
 //!
-//! A hopping window finds the panes in which a group is not yet forgotten. Each gets a further
-//! row with the group's keys, and NULL in every operand of an aggregate.
+//! A hopping window finds the panes in which a group has not yet expired. Each such pane gets a
+//! filler row with the group's keys, and NULL in every operand of an aggregate.
 
 use streamgauge_aggregates::window::Length;
 use streamgauge_logical_plan::declaration::{FORGET_AFTER_MS, Window, WindowKind};
@@ -19,7 +19,7 @@ impl Translator<'_> {
         self.job.reports_empty && at == 0
     }
 
-    /// The rows of the view `records`, and the further ones. `groups` are among its columns.
+    /// The rows of the view `records` plus the filler rows. `groups` names its grouping columns.
     pub(super) fn with_empty_windows(
         &mut self,
         at: usize,
@@ -31,7 +31,7 @@ impl Translator<'_> {
         let operands = (0..self.nodes[at].viewed.columns.len()).map(|number| {
             match format!("`${number}`") {
                 group if groups.contains(&group) => format!(", {group}"),
-                // Flink takes no NULL without a type.
+                // A typed NULL, since Flink rejects one without a type.
                 operand => format!(", CASE WHEN FALSE THEN MAX({operand}) END"),
             }
         });
@@ -43,7 +43,7 @@ impl Translator<'_> {
         ))
     }
 
-    /// Windows that end with the panes of the job, and reach back to where a record is forgotten.
+    /// Hopping windows that end where the job's panes do, and reach back by `forget_after`.
     fn windows_of_memory(&self, at: usize) -> Result<Window, &'static str> {
         let relation = self.nodes[at].relation;
         let window = match &relation.operator {

@@ -1,7 +1,8 @@
 //! The calls of Flink's own aggregate functions, in a group or in a frame of OVER.
 //!
-//! Flink's frames end at the current row. A range that ends before it is the range up to the row,
-//! less the time between: counts and sums are subtracted, and a list of values is cut.
+//! Flink's frames must end at the current row. A range that ends earlier is computed as the range
+//! up to the row, minus the gap between its end and the row: counts and sums are subtracted, and a
+//! list of values is truncated.
 
 use indexmap::IndexSet;
 use streamgauge_logical_plan::logical::Trailing;
@@ -11,17 +12,18 @@ use crate::interval;
 
 /// The frame of one call.
 pub struct Framing {
-    /// PARTITION BY and ORDER BY.
+    /// The SQL of the PARTITION BY and ORDER BY clauses.
     window: String,
     frame: Trailing,
-    /// The number of the call in its operator.
+    /// The index of the call within its operator.
     number: usize,
-    /// For a range that ends before the row, the aggregates up to the row, and those between.
+    /// For a range that ends before the current row: the aggregate calls over the range up to the
+    /// row, and those over the gap between the range's end and the row.
     parts: [IndexSet<String>; 2],
 }
 
 impl Translator<'_> {
-    /// Calls an aggregate function of Flink. The first argument may begin with DISTINCT.
+    /// The SQL for a call of a Flink aggregate. The first argument may begin with DISTINCT.
     pub fn aggregated(&mut self, function: &str, arguments: &[&str]) -> Result<String, String> {
         match &mut self.viewed.framing {
             None => Ok(called(function, arguments)),
@@ -50,7 +52,7 @@ impl Framing {
         }
     }
 
-    /// The columns that the call reads, with their names. Each frame needs a SELECT of its own.
+    /// The helper columns of the call as (SQL, name), grouped by frame: each needs its own SELECT.
     pub fn steps(self) -> Vec<Vec<(String, String)>> {
         let steps = self.parts.iter().enumerate().map(|(part, calls)| {
             let named = calls.iter().enumerate();
@@ -72,7 +74,8 @@ impl Framing {
         format!("{call} OVER ({window} {unit} BETWEEN {reach} PRECEDING AND CURRENT ROW)")
     }
 
-    /// The column with an aggregate up to the row (part 0), or of the time between (part 1).
+    /// Adds a helper column that aggregates up to the current row (part 0), or over the gap between
+    /// the frame's end and that row (part 1). Returns its name.
     fn column(&mut self, part: usize, function: &str, value: &str) -> String {
         let reach = [self.frame.from, Some(self.frame.to - 1)][part];
         let call = self.framed(&called(function, &[value]), reach);
@@ -85,7 +88,8 @@ impl Framing {
         format!("({all} - COALESCE({between}, 0))")
     }
 
-    /// `None` if the aggregate does not follow from counts, sums or the list of values.
+    /// The SQL for an aggregate over a range that ends before the current row. `None` if it cannot
+    /// be derived from counts, sums or the list of values.
     fn before_row(&mut self, function: &str, arguments: &[&str]) -> Option<String> {
         let (&written, rest) = arguments.split_first()?;
         let value = written.trim_start_matches("DISTINCT ");
@@ -120,13 +124,13 @@ impl Framing {
         Some(format!("CASE WHEN {count} > 0 THEN {sql} END"))
     }
 
-    /// The first `count` values up to the row.
+    /// An array of the first `count` values in the range up to the current row.
     fn values(&mut self, value: &str, count: &str) -> String {
         let all = self.column(0, "ARRAY_AGG", value);
         format!("ARRAY_SLICE({all}, 1, CAST({count} AS INT))")
     }
 
-    /// The divisor is the count less `lost`.
+    /// The variance with the divisor `count - lost`: `lost` is 0 for a population, 1 for a sample.
     fn variance(&mut self, value: &str, count: &str, lost: u8) -> String {
         let sum = self.difference("SUM", value);
         let squares = self.difference("SUM", &format!("({value}) * ({value})"));
@@ -134,7 +138,7 @@ impl Framing {
     }
 }
 
-/// A column on the way to the result of a call.
+/// The name of a helper column that holds an intermediate result of call `number`.
 pub(super) fn step_name(number: usize, step: usize) -> String {
     format!("`$over{number}_{step}`")
 }
@@ -142,7 +146,7 @@ pub(super) fn step_name(number: usize, step: usize) -> String {
 fn called(function: &str, arguments: &[&str]) -> String {
     let arguments = arguments.join(", ");
     match function {
-        // Directly after another call, IGNORE NULLS would belong to that one.
+        // Parenthesise the argument, or IGNORE NULLS would attach to a call at its end.
         "ARRAY_AGG" => format!("ARRAY_AGG(({arguments}) IGNORE NULLS)"),
         _ => format!("{function}({arguments})"),
     }

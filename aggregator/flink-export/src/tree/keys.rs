@@ -1,4 +1,4 @@
-//! The record key of results that are revised: what tells a row from all others.
+//! The record key of results that are revised: the columns that uniquely identify a row.
 
 use streamgauge_formats::decode::naming::{Metadata, Origin};
 use streamgauge_logical_plan::declaration::ResultKey;
@@ -61,7 +61,7 @@ impl Translator<'_> {
                     ));
                 }
                 if rank.function != RankFunction::RowNumber {
-                    // Tied rows share their rank.
+                    // Tied rows share a rank, so use the input's key to distinguish them.
                     members.extend(self.key_of_input(at, 0, "row.")?);
                     return Ok(members);
                 }

@@ -1,8 +1,8 @@
 //! The query of a logical plan: a view for each operator.
 //!
-//! Columns are made on demand. An operator translates its expressions, and each name in them asks
-//! the input's view for a column (`columns.rs`). So the type that a use needs travels down to the
-//! field. Then `views.rs` writes the views, with the columns that were asked for.
+//! Columns are created on demand. An operator translates its expressions, and each name in them
+//! requests a column from the input's view (`columns.rs`). So the type that a use needs propagates
+//! down to the field. Then `views.rs` writes the views, with the requested columns.
 
 mod columns;
 mod empty;
@@ -34,25 +34,26 @@ use crate::{literal, quoted};
 pub(crate) use frames::Framing;
 pub(crate) use revised::ORDER;
 
-/// An operator, and what is known of its view so far.
+/// An operator, with the columns that have been requested from its view so far.
 pub(crate) struct Node<'d> {
     relation: &'d Relation,
     inputs: Vec<usize>,
-    /// For a scan, its number among the export's inputs.
+    /// For a scan, its index in the translator's `inputs`.
     scan: usize,
     /// The name of each column, by its expression. A union has an expression for each part.
     selected: IndexMap<Vec<String>, String>,
     viewed: Viewed,
-    /// The operands that GROUP BY needs beside the declared columns.
+    /// The operands that GROUP BY needs in addition to the declared columns.
     grouped: IndexSet<String>,
 }
 
-/// What an operator asks of its input.
+/// A column that an operator requests from its input.
 #[derive(Clone)]
 enum Want {
-    /// A column of the named input with this number in the relation's scope.
+    /// A column of the table at this index in the relation's scope.
     Column(usize, Origin),
-    /// This and the next two are as Flink made them, so that its planner recognizes them.
+    /// The time attribute. It and the window bounds are passed on unconverted, so that Flink's
+    /// planner recognises them.
     Time,
     WindowStart,
     WindowEnd,
@@ -87,13 +88,14 @@ impl<'d> Translator<'d> {
             columns.push((name, column));
         }
         let key = self.key(plan, &mut columns)?;
-        // Each operator comes before its inputs, so their columns are complete in their turn.
+        // Operators precede their inputs, so each view has all requested columns when it is
+        // written.
         let views = (0..self.nodes.len()).map(|at| self.views(at));
         let views = views.collect::<Result<Vec<_>, _>>()?;
         let mut statements = Vec::from_iter(views.into_iter().rev().flatten());
         let mut from = self.view_name(0);
-        // Flink stores a view as regenerated SQL, which breaks sessions of several groups. Patterns
-        // are kept from that round trip too.
+        // Inline the root's view if it aggregates or matches a pattern. Flink stores a view as
+        // regenerated SQL, which breaks sessions with several groups.
         let head = format!("CREATE VIEW {from} AS ");
         let root = &plan.root.operator;
         if matches!(root, Operator::Aggregate(_) | Operator::Match(_))
@@ -110,7 +112,7 @@ impl<'d> Translator<'d> {
         })
     }
 
-    /// Adds the key to the columns if it is computed.
+    /// Chooses the record key of the results. A computed key is appended to `columns`.
     fn key(&mut self, plan: &LogicalPlan, columns: &mut Named) -> Result<RecordKey, String> {
         let is_keyed = plan.root.updates()
             || changes(&plan.root)
@@ -128,17 +130,17 @@ impl<'d> Translator<'d> {
         })
     }
 
-    /// True if the declaration's fields hold the query, and its results are never revised.
+    /// True if the query fits the declaration's own fields, and its results are never revised.
     fn is_flat(&self) -> bool {
         self.job.tree.is_none() && !self.job.is_table()
     }
 
-    /// The beginning of an error in a column of the results.
+    /// The prefix for an error about a result column, such as `select.total: `.
     fn label(&self, column: &str) -> String {
         let job = self.job;
         let field = match &job.select {
             _ if !self.is_flat() => "",
-            // A pattern names its fields itself.
+            // The errors of a pattern already name their field.
             _ if job.pattern.is_some() => return String::new(),
             Some(_) => "select.",
             None if job.group_by.iter().any(|it| it.name == column) => "group_by.",
@@ -147,7 +149,7 @@ impl<'d> Translator<'d> {
         format!("{field}{column}: ")
     }
 
-    /// Translates a condition of an operator. An error names its field, if it has one.
+    /// Translates a condition of operator `at`. In a flat query, an error is prefixed with `field`.
     fn condition(
         &mut self,
         at: usize,
@@ -184,7 +186,7 @@ impl<'d> Translator<'d> {
         Some(&self.nodes[self.site?].relation.operator)
     }
 
-    /// Runs `translate` with the names that an operator's expressions see.
+    /// Runs `translate` with names resolved in the scope of operator `at`.
     fn within<T>(&mut self, at: usize, translate: impl FnOnce(&mut Self) -> T) -> T {
         let relation = self.nodes[at].relation;
         let naming: Naming = match relation.inputs.as_slice() {
@@ -228,7 +230,8 @@ impl<'d> Translator<'d> {
     }
 }
 
-/// The job makes its constants from its first record, but Flink has VALUES and needs no input.
+/// A relation's inputs in the export. Constant rows have none: the job derives them from its first
+/// record, but Flink uses VALUES.
 pub(crate) fn inputs_of(relation: &Relation) -> &[Relation] {
     match relation.is_opening_row() {
         true => &[],
@@ -256,8 +259,8 @@ fn result_columns(root: &Relation) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-/// True if Flink revises the rows. Unlike here, it never revises those of a window, except
-/// that it groups by the bounds of sessions as by any other columns.
+/// True if Flink updates the relation's rows. Unlike a job, it never updates a window's rows,
+/// except when it groups by session bounds, which it treats as ordinary columns.
 fn changes(relation: &Relation) -> bool {
     let below = || inputs_of(relation).iter().any(changes);
     match &relation.operator {

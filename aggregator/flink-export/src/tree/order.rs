@@ -11,8 +11,8 @@ const NOTE_OF_TIES: &str = "LIMIT, OVER: Flink does not know in which order the 
                             rows, and orders those with equal sort keys by their record keys.";
 
 impl Translator<'_> {
-    /// A text that differs for all rows of an operator's input. It sorts as the job breaks ties, if
-    /// they have positions.
+    /// A tie-breaker string that is unique to each row of an operator's input. If the rows have
+    /// positions, it orders them as the job does.
     pub(super) fn order_of_ties(&mut self, at: usize) -> Result<String, String> {
         let position = self.position_of_input(at)?;
         let key = format!(
@@ -65,8 +65,9 @@ impl Translator<'_> {
         Ok(time_prefix(&sortable_ms(&time)))
     }
 
-    /// The longest step of a counter in an aggregation; `None` without windows. Counters need OVER
-    /// before the aggregation, and the error says where that would not work.
+    /// The longest time between two readings of a counter that counts as a step; `None` without
+    /// windows. Counters need an OVER before the aggregation, and the error names the case that
+    /// rules it out.
     pub fn counters_horizon_ms(&self, at: usize) -> Result<Option<i64>, &'static str> {
         let relation = self.nodes[at].relation;
         match &relation.operator {

@@ -1,4 +1,4 @@
-//! OVER. On a stream, Flink has no LEAD, and only frames that end at the current row.
+//! Translates OVER. On a stream, Flink has no LEAD, and its frames must end at the current row.
 
 use streamgauge_logical_plan::logical::{Over, OverCall};
 
@@ -9,11 +9,11 @@ use crate::expression::{Scope, Translator, Type, Typed};
 const NOTE_OF_LAG: &str = "LEAD, and ROWS frames that end before the row: they become LAG, whose \
                            result Flink shares among the rows of a partition with equal times.";
 
-/// Each step back of LAG with IGNORE NULLS takes two operators in Flink.
+/// The largest offset of LAG with IGNORE NULLS. Each step back takes two operators in Flink.
 const PRESENT_BACK_MAX: i64 = 10;
 
 impl Translator<'_> {
-    /// Flink allows one frame in a SELECT, so each call has its own.
+    /// The FROM clause, with one nested SELECT per call, since Flink allows one frame per SELECT.
     pub(super) fn frames(&mut self, at: usize, over: &Over) -> Result<String, String> {
         let partition = partition_by(self.keys(at, &over.partition_by)?);
         let (mut from, order) = self.in_order(at)?;
@@ -42,7 +42,8 @@ impl Translator<'_> {
                     (from, sql) = self.last_present(at, call, &from, &window, number)?;
                 }
                 None => sql += &format!(" OVER ({window})"),
-                // Rows that end before the current one are the frame of an earlier row.
+                // A ROWS frame that ends before this row is the frame of an earlier row, so use
+                // LAG.
                 Some(frame) if !frame.is_range && frame.to > 0 => {
                     self.notes.insert(NOTE_OF_LAG);
                     let (own, is_count) = (step_name(number, 0), sql.starts_with("COUNT("));
@@ -59,9 +60,10 @@ impl Translator<'_> {
         Ok(from)
     }
 
-    /// LAG with IGNORE NULLS, which Flink accepts and then ignores. The previous value is the last
-    /// one up to the row before. One further back is the previous one of the last row with a value.
-    /// Returns the rows with these steps, and the call.
+    /// Emulates LAG with IGNORE NULLS, which Flink accepts but ignores. Offset 1 is the last
+    /// non-NULL value up to the preceding row. Each further offset repeats that on the previous
+    /// result, taken from the rows that have a value. Returns the FROM clause with the helper
+    /// columns, and the call's SQL.
     fn last_present(
         &mut self,
         at: usize,
@@ -104,8 +106,8 @@ impl Translator<'_> {
         Ok((from, sql))
     }
 
-    /// The last successor that a row needs stands for it, with the row's columns from LAG. So the
-    /// row has that successor's time, as in the job.
+    /// Emulates LEAD. The last successor that a row needs is emitted in its place, with the row's
+    /// columns fetched by LAG. So the result has that successor's time, as in the job.
     fn leads(
         &mut self,
         at: usize,
@@ -142,8 +144,8 @@ impl Translator<'_> {
         ))
     }
 
-    /// A call; only [`Framing`] gives it its OVER. Its type does not follow `wanted`, which only
-    /// gives the fields their types.
+    /// Translates a call without its OVER clause, unless a [`Framing`] adds one. `wanted` only
+    /// serves to infer the types of fields, and is not applied to the result.
     pub(super) fn over_call(
         &mut self,
         at: usize,
@@ -174,7 +176,8 @@ impl Translator<'_> {
                     .as_ref()
                     .map_or(wanted, |(_, found)| wanted.max(*found));
                 let (value, found) = self.over_input(at, value, wanted)?;
-                // Flink takes only a default of the very type of the value.
+                // Cast both, since Flink requires the default to have exactly the type of the
+                // value.
                 let cast = |sql: &str| format!("CAST({sql} AS {})", found.of_results());
                 let arguments = match default {
                     Some((default, _)) => format!("{}, {offset}, {}", cast(&value), cast(&default)),
@@ -187,8 +190,9 @@ impl Translator<'_> {
     }
 }
 
-/// Adds columns, each with its name. Flink drops a SELECT that only names a result. The next OVER
-/// then fails, since both have the internal name `w0$o0`; IFNULL prevents that.
+/// Wraps `from` in a SELECT that adds `columns`, given as (SQL, name). Flink drops a SELECT that
+/// only renames an OVER result, and the next OVER then fails, since both have the internal name
+/// `w0$o0`. IFNULL prevents that.
 fn extended(from: &str, columns: &[(String, String)]) -> String {
     let columns = columns
         .iter()

@@ -20,7 +20,7 @@ struct Keys {
     /// The bounds of the window, the partition keys, and the sort keys.
     all: Vec<String>,
     bounds: usize,
-    /// How many are no sort keys.
+    /// The number of leading keys in `all` that are window bounds or partition keys.
     partition: usize,
 }
 
@@ -65,7 +65,7 @@ impl Translator<'_> {
         ])
     }
 
-    /// The FROM clause: the first rows, with the column `$rank`.
+    /// The FROM clause: the rows within the rank limit, with the column `$rank`.
     pub(super) fn ranked_rows(&mut self, at: usize, rank: &Rank) -> Result<String, String> {
         if changes(self.nodes[at].relation) {
             self.notes.insert(NOTE_OF_STATE);
@@ -102,7 +102,7 @@ impl Translator<'_> {
         })
     }
 
-    /// The bounds of the window in which a rank counts, if it has one.
+    /// The bounds of the window within which rows are ranked; empty without a window.
     pub(super) fn window_keys(&mut self, at: usize, rank: &Rank) -> Result<Vec<String>, String> {
         if rank.firing == Firing::Continuous {
             return Ok(Vec::new());
@@ -120,8 +120,8 @@ impl Translator<'_> {
 }
 
 impl Keys {
-    /// The columns of the first sets of peers. When a set moves up, Flink's top-N emits its new row
-    /// before it retracts the old one. A join that takes the keys for unique would lose both, so
+    /// The select list for the top N sets of peers. When a set moves up, Flink's top-N emits its
+    /// new row before it retracts the old one. A join that assumes unique keys would lose both, so
     /// CASE hides the sort keys from the planner.
     fn without_unique_key(&self) -> String {
         let keys = (0..self.all.len()).map(|number| match key_name(number) {
@@ -131,7 +131,8 @@ impl Keys {
         format!("{}, `$rows`, `$rank`", Vec::from_iter(keys).join(", "))
     }
 
-    /// A join condition on the first keys. Flink recognizes a window join only by `=`.
+    /// A join condition on the leading keys. Window bounds use `=`, as Flink's window join
+    /// requires.
     fn matching(&self, pairs: impl Iterator<Item = (String, String)>) -> String {
         let conditions =
             pairs

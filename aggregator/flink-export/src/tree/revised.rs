@@ -1,15 +1,15 @@
-//! OVER that revises its results: by a key that is no time, or over revised rows.
+//! OVER that revises its results, as it is ordered by a non-time key or reads revised rows.
 //!
-//! Flink plans such an OVER, but its ranks and its LAG are wrong there. So each distinct place in a
-//! partition is joined to the rows up to it, and those are aggregated. The results are then joined
-//! to the rows of that place.
+//! Flink accepts such an OVER, but computes wrong ranks and LAG for it. So each distinct sort
+//! position in a partition is joined to the rows up to it, and those are aggregated. The results
+//! are then joined back to the rows at that position.
 
 use streamgauge_logical_plan::logical::{FrameUnit, Over, OverCall, RankFunction};
 
 use crate::expression::{Translator, Type};
 use crate::sort_key::sort_key;
 
-/// The column with the place of a row: its sort key, and then what breaks ties.
+/// The column with a row's sort position: its sort key followed by a tie-breaker.
 pub(crate) const ORDER: &str = "`$order`";
 const UP_TO_ROW: &str = "`$order` <= `$own_order`";
 const UP_TO_PEERS: &str = "`$peers` <= `$own_peers`";
@@ -46,7 +46,7 @@ impl Translator<'_> {
         ))
     }
 
-    /// The input with its partition keys, its sort key as `$peers`, and its place.
+    /// The input plus its partition keys, its sort key as `$peers`, and its position as `$order`.
     fn placed_rows(
         &mut self,
         at: usize,
@@ -78,7 +78,8 @@ impl Translator<'_> {
         ))
     }
 
-    /// The aggregate over the joined rows, and the result for a row that has it as `name`.
+    /// Returns the SQL that aggregates the joined rows for `call`, and the SQL that computes the
+    /// call's result from that aggregate's column `name`.
     fn joined_call(
         &mut self,
         at: usize,
@@ -103,7 +104,8 @@ impl Translator<'_> {
         Ok((aggregate, name.to_owned()))
     }
 
-    /// The aggregate is the place of the earlier row, a space, and 0 for NULL or 1 and the value.
+    /// `joined_call` for LAG. The aggregate is a string: the earlier row's sort position, a space,
+    /// and then 0 for NULL, or 1 and the value.
     fn joined_lag(
         &mut self,
         at: usize,

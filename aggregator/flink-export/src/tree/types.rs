@@ -12,7 +12,7 @@ use crate::clock::utc_text;
 use crate::expression::{Scope, Translator, Type, Typed};
 
 impl Translator<'_> {
-    /// `None` if the types do not change how an expression is translated.
+    /// Translates an expression whose meaning depends on its declared types; `None` for any other.
     pub fn by_types(&mut self, expr: &Expr) -> Result<Option<Typed>, String> {
         let call = Invocation::of(expr).ok().flatten();
         let gives_time = call.is_some_and(|it| it.function.returns == Returns::Timestamp)
@@ -31,7 +31,7 @@ impl Translator<'_> {
                     None => None,
                 }
             }
-            // The elements of arrays are strings here.
+            // Cast the operands of an integer division, since exported array elements are strings.
             Expr::Binary(left, BinaryOperator::Divide, right)
                 if self.type_of(expr).is_integer() =>
             {
@@ -49,8 +49,8 @@ impl Translator<'_> {
         })
     }
 
-    /// Values that may each become the result, in one spelling if one of them is a computed
-    /// timestamp. `None` if they need no conversion.
+    /// Translates alternative results, such as the branches of CASE, into one time format if one of
+    /// them is a computed timestamp. `None` if they need no conversion.
     pub fn mixed_times(&mut self, all: &[&Expr]) -> Result<Option<Vec<String>>, String> {
         let types = Vec::from_iter(all.iter().map(|expr| self.type_of(expr)));
         let is_computed = |it: &DeclaredType| matches!(it, DeclaredType::Instant { .. });

@@ -1,4 +1,4 @@
-//! UNNEST. Flink reads each element of a JSON array as a text, which is JSON if it is an object.
+//! Translates UNNEST. Flink reads each element of a JSON array as a string, and an object as JSON.
 
 use streamgauge_formats::decode::naming::Origin;
 use streamgauge_formats::decode::{PathStep, path_text};
@@ -26,7 +26,8 @@ impl Translator<'_> {
             Elements::List(list) => self.collection(at, unnest, list)?,
             Elements::Watermark => return Ok(input),
             Elements::Rows(rows) => {
-                // An array that is no column would make this a regular join, which has no time.
+                // Make the array a column. Otherwise Flink plans a regular join, which has no event
+                // time.
                 let numbers = self.row_numbers(at, rows)?;
                 input = format!("(SELECT *, {numbers} AS {NUMBERS} FROM {input})");
                 (NUMBERS.to_owned(), false)
@@ -68,7 +69,7 @@ impl Translator<'_> {
         })
     }
 
-    /// The column at this position of the row whose number the element is.
+    /// A CASE that yields the value at `column` of the listed row whose number is in `$element`.
     fn of_rows(
         &mut self,
         at: usize,
@@ -93,7 +94,7 @@ impl Translator<'_> {
         })
     }
 
-    /// Also returns whether it is a map.
+    /// Translates the collection to unnest, and returns whether it is a map.
     fn collection(
         &mut self,
         at: usize,
@@ -139,7 +140,7 @@ impl Translator<'_> {
         let name = [self.nodes[at].relation.name.clone(), path_text(path)];
         let name = Vec::from_iter(name.into_iter().filter(|part| !part.is_empty()));
         let given = self.options.types.get(&name.join(".")).map(String::as_str);
-        // No input has such a number.
+        // Key the element's type by an index that no real input has.
         let found = self.learn((usize::MAX - at, name), given, wanted);
         let inner = path.get(1..).unwrap_or_default();
         let text = match (
@@ -147,7 +148,7 @@ impl Translator<'_> {
             self.collection(at, unnest, list)?.1,
         ) {
             (Some(column), true) => member(ENTRY[column], inner, found),
-            // A single name stands for the element itself, unless that has such a member.
+            // A single column name means the element itself, unless it has a member of that name.
             (Some(_), false) if unnest.columns.len() == 1 => format!(
                 "CASE WHEN JSON_EXISTS({ELEMENT}, {}) THEN {} ELSE {} END",
                 json_path(&path[..1]),

@@ -17,7 +17,7 @@ const ARRIVAL: &str = "`$arrival`";
 const NO_STREAM: &str = "only a query that ends can have this";
 
 impl Translator<'_> {
-    /// Call this when the operators above have asked for all their columns.
+    /// The CREATE VIEW statements of operator `at`. Call it once all its columns are requested.
     pub(super) fn views(&mut self, at: usize) -> Result<Vec<String>, String> {
         let relation = self.nodes[at].relation;
         let line = if self.is_flat() {
@@ -49,7 +49,7 @@ impl Translator<'_> {
         Ok(statements)
     }
 
-    /// The FROM clause; for a union, in each part.
+    /// The FROM clause of operator `at`. A union has one for each part.
     fn froms(&mut self, at: usize) -> Result<Vec<String>, String> {
         let node = &self.nodes[at];
         let inputs = Vec::from_iter(node.inputs.iter().map(|input| self.view_name(*input)));
@@ -117,7 +117,7 @@ impl Translator<'_> {
         self.helper_name("operands", at)
     }
 
-    /// Windows and patterns take a table of plain columns.
+    /// The views that compute an operator's operands: windows and patterns need plain columns.
     fn operands_views(&mut self, at: usize) -> Result<Vec<String>, String> {
         let (groups, needs_time) = match &self.nodes[at].relation.operator {
             Operator::Aggregate(it) => (self.groups_of(at, it)?, it.window.is_some()),
@@ -183,7 +183,7 @@ impl Translator<'_> {
         Ok(format!("{}\n{kind} JOIN {right} ON {on}", views[0]))
     }
 
-    /// The groups, as columns of the view of the operands.
+    /// The grouping keys, as columns of the operands view.
     fn groups_of(&mut self, at: usize, aggregate: &Aggregate) -> Result<Vec<String>, String> {
         let keys = self.keys(at, &aggregate.group_by)?.into_iter();
         Ok(self.within(at, |this| keys.map(|it| this.view(it)).collect()))
@@ -213,7 +213,7 @@ impl Translator<'_> {
         Ok(from)
     }
 
-    /// The measures, and what follows FROM.
+    /// Translates MATCH_RECOGNIZE. Returns the measures, and the SQL after FROM.
     pub(super) fn match_recognize(
         &mut self,
         at: usize,
@@ -228,12 +228,13 @@ impl Translator<'_> {
         let mut keys = self.window_keys(at, rank)?;
         keys.extend(self.keys(at, &rank.partition_by)?);
         let (mut from, mut order) = (self.view_name(self.nodes[at].inputs[0]), Vec::new());
-        // Flink's temporal join would let a key of NULL meet another.
+        // Filter out NULL keys, which Flink's temporal join would match with each other.
         if !keys.is_empty() && self.is_looked_up(at) && is_versioned_view(self.nodes[at].relation) {
             let present = Vec::from_iter(keys.iter().map(|key| format!("{key} IS NOT NULL")));
             from = format!("(SELECT * FROM {from} WHERE {})", present.join(" AND "));
         }
-        // Flink deduplicates by a time attribute. Then of equal times, DESC prefers the later row.
+        // Flink treats top-1 by a time attribute as deduplication. Among equal times, DESC then
+        // keeps the later row.
         let deduplicates = limit == 1 && rank.order_by.len() == 1 && !changes(input);
         for key in &rank.order_by {
             let text = &key.expression;
@@ -258,7 +259,7 @@ impl Translator<'_> {
         ))
     }
 
-    /// True if only projections and filters are between an operator and a temporal join's table.
+    /// True if operator `at` is a temporal join's table, with only projections and filters between.
     fn is_looked_up(&self, at: usize) -> bool {
         let Some(above) = self.nodes.iter().position(|it| it.inputs.contains(&at)) else {
             return false;
@@ -297,7 +298,7 @@ impl Translator<'_> {
         }
     }
 
-    /// The input of an operator that takes rows in order, and the column of that order.
+    /// The input of an order-sensitive operator, and the column by which its rows are ordered.
     pub(super) fn in_order(&mut self, at: usize) -> Result<(String, String), String> {
         let input = self.nodes[at].inputs[0];
         Ok(match self.nodes[input].relation.operator {

@@ -21,7 +21,7 @@ impl<'a> Input<'a> {
         varint::take(&mut self.0)
     }
 
-    /// A varint whose lowest bit is the sign.
+    /// Reads a zigzag varint, whose lowest bit is the sign.
     #[inline(always)]
     pub fn signed(&mut self) -> Option<i64> {
         varint::take_signed(&mut self.0)
@@ -82,10 +82,11 @@ pub fn decimal(unscaled: &[u8], scale: i64) -> Field<'static> {
     unusual_decimal(unscaled, scale)
 }
 
-/// A long mantissa may still fit without its trailing zeros, and a scale may be negative.
+/// The slow path of `decimal`, for a negative scale, or a long mantissa that may fit once its
+/// trailing zeros are removed.
 #[cold]
 fn unusual_decimal(unscaled: &[u8], scale: i64) -> Field<'static> {
-    /// Writing out the digits takes quadratic time.
+    /// Limits the mantissa, since formatting its digits takes quadratic time.
     const BITS_MAX: u64 = 4096;
     let mantissa = BigInt::from_signed_bytes_be(unscaled);
     let text =
@@ -96,7 +97,7 @@ fn unusual_decimal(unscaled: &[u8], scale: i64) -> Field<'static> {
     }
 }
 
-/// The double that has the shortest decimal form of a float, so that 37.7 stays 37.7.
+/// Widens a float through its shortest decimal form, so that 37.7 stays 37.7.
 pub(super) fn widened(float: f32) -> f64 {
     let mut text = Cursor::new([0; 24]);
     let length = write!(text, "{float:e}").map(|()| text.position() as usize);
@@ -106,7 +107,7 @@ pub(super) fn widened(float: f32) -> f64 {
     (digits.and_then(|it| it.parse().ok())).unwrap_or(float.into())
 }
 
-/// Debezium writes PostgreSQL's infinities as numbers beyond these, in any unit.
+/// Debezium encodes PostgreSQL's infinities as numbers of at least this magnitude, in any unit.
 const INFINITE_DAYS: u64 = 2_146_000_000;
 const INFINITE_STEPS: u64 = 9_223_372_036_825_200_000;
 
@@ -114,7 +115,7 @@ fn infinity(number: i64) -> Field<'static> {
     owned_text(INFINITIES[usize::from(number < 0)].to_owned())
 }
 
-/// Text such as `2026-11-22`.
+/// Formats days since the epoch as text such as `2026-11-22`.
 pub(super) fn date(days: i64) -> Field<'static> {
     match days.unsigned_abs() >= INFINITE_DAYS {
         true => infinity(days),
@@ -122,9 +123,9 @@ pub(super) fn date(days: i64) -> Field<'static> {
     }
 }
 
-/// Text such as `10:00:00.000`. A millisecond has `per_ms` steps.
+/// Formats a time of day as text such as `10:00:00.000`. A millisecond has `per_ms` steps.
 pub(super) fn time_of_day(steps: i64, per_ms: i64) -> Field<'static> {
-    // MySQL's TIME is a duration, which may be negative.
+    // Keep a negative value as a number. MySQL's TIME is a duration, so it may be negative.
     if steps < 0 {
         return Field::Value(Value::Int(steps));
     }
@@ -148,7 +149,7 @@ pub fn timestamp(steps: i64, per_ms: i64, has_zone: bool) -> Field<'static> {
     )
 }
 
-/// Like [`timestamp`], with the digits below the millisecond.
+/// Like [`timestamp`], from epoch milliseconds and the sub-millisecond digits in `finer`.
 pub(super) fn instant(time_ms: i64, finer: &str, has_zone: bool) -> Field<'static> {
     match (finer, has_zone) {
         ("", true) => Field::Instant(time_ms),
@@ -157,7 +158,7 @@ pub(super) fn instant(time_ms: i64, finer: &str, has_zone: bool) -> Field<'stati
     }
 }
 
-/// The microseconds, and the nanoseconds, if a time has any.
+/// The sub-millisecond digits of a time: none, three for microseconds, or six for nanoseconds.
 pub(super) fn finer_digits(steps: i64, per_ms: i64) -> String {
     let nanoseconds = steps.rem_euclid(per_ms) * (1_000_000 / per_ms);
     match (nanoseconds / 1000, nanoseconds % 1000) {
@@ -167,7 +168,7 @@ pub(super) fn finer_digits(steps: i64, per_ms: i64) -> String {
     }
 }
 
-/// The slots of a row, as a reader fills them. Nodes are positions in the projection's tree.
+/// The slots of a row that a reader is filling. A `node` is an index into the projection's tree.
 pub struct Slots<'a, 'r> {
     nodes: &'r [Node],
     fields: &'r mut [Field<'a>],
@@ -187,7 +188,7 @@ impl<'a, 'r> Slots<'a, 'r> {
         }
     }
 
-    /// The fields that `fill` finds, each with its slot.
+    /// Runs `fill` on empty slots, and returns the non-NULL fields that it set, with their slots.
     pub fn constants(
         nodes: &[Node],
         fill: impl FnOnce(Slots<'a, '_>) -> Option<()>,
@@ -218,7 +219,7 @@ impl<'a, 'r> Slots<'a, 'r> {
         }
     }
 
-    /// Sets a slot to a [`decimal`], quickly if 64 bits hold it.
+    /// Sets a slot to a [`decimal`], with a fast path for mantissas of up to 64 bits.
     #[inline(always)]
     pub fn set_decimal(&mut self, slot: usize, unscaled: &[u8], scale: u32) {
         if let [first, rest @ ..] = unscaled
@@ -248,7 +249,8 @@ impl<'a, 'r> Slots<'a, 'r> {
         }
     }
 
-    /// Paths through the scalar stay NULL, or keep what a key with dots has given them.
+    /// Stores a scalar in a node that has no slot, or has paths below it. Those paths stay NULL, or
+    /// keep the value that a dotted key gave them.
     #[cold]
     fn store_above_paths(&mut self, node: &Node, field: Field<'a>) {
         if field.holds_json() {
@@ -263,14 +265,14 @@ impl<'a, 'r> Slots<'a, 'r> {
         }
     }
 
-    /// Forgets an earlier value of a node, with everything below it.
+    /// Resets the slots of a node, and all slots below it, to NULL.
     pub fn clear(&mut self, node: usize) {
         for slot in self.node(node).slots() {
             self.fields[slot] = Field::Value(Value::Null);
         }
     }
 
-    /// Clears a node, and returns the slots at or below it in which something was found.
+    /// Clears a node, and returns the values that were set at or below it, with their slots.
     pub fn take_found(&mut self, node: usize) -> Vec<(usize, Field<'a>)> {
         let slots = self.node(node).slots();
         let taken = slots.map(|slot| {
@@ -295,7 +297,8 @@ impl<'a, 'r> Slots<'a, 'r> {
         self.open(node, Field::Array, &node.fields, "an array");
     }
 
-    /// `impossible` are the children that this kind of container cannot have.
+    /// Stores a container in `node`, and marks the slots under `impossible`, the children that this
+    /// kind of container cannot have.
     #[inline]
     fn open<T>(
         &mut self,

@@ -15,7 +15,7 @@ use super::Field;
 use super::classes::{self, Classes};
 
 pub(super) const SHORT_BYTES_MAX: usize = 15;
-/// Longer texts are not kept. This bounds the memory of each cell.
+/// The longest text that a cell can refer to. This bounds the heap memory of each cell.
 pub const TEXT_BYTES_MAX: usize = 1024;
 
 // The order of the kinds matters: see `is_whole` and `is_value`.
@@ -23,12 +23,13 @@ const NULL: u8 = 16;
 const BOOL: u8 = 17;
 /// The payload is the mantissa, and the extra is the scale.
 const NUMBER: u8 = 18;
-/// The extra is [`ROUNDED`] for a number that the record spells with more digits.
+/// The extra is [`ROUNDED`] if the record has the number with more digits than a double holds.
 const DOUBLE: u8 = 19;
 const TIMESTAMP: u8 = 20;
-/// The payload is a position in [`Heap::texts`]. The extra is twice the length, plus the heap.
+/// The payload is an offset in [`Heap::texts`]. The extra is twice the length, plus 1 if the text
+/// is in the computed heap.
 const LONG_TEXT: u8 = 21;
-/// The payload is a position in [`Heap::values`]. The extra is the heap.
+/// The payload is an index into [`Heap::values`]. The extra is 1 for the computed heap, else 0.
 const RARE: u8 = 22;
 const OBJECT: u8 = 23;
 const ARRAY: u8 = 24;
@@ -44,9 +45,9 @@ impl Cell {
     pub const NULL: Cell = Cell::new(NULL, 0, 0);
     pub const FALSE: Cell = Cell::of_bool(false);
     pub const TRUE: Cell = Cell::of_bool(true);
-    /// An error, or something that cells cannot hold. The record itself must be read.
+    /// An error, or a value that no cell can hold. The job must decode the record itself.
     pub const UNDECIDED: Cell = Cell::new(UNDECIDED, 0, 0);
-    /// In the row of a table: the short text by which the row was found.
+    /// In a table's row: a placeholder for the lookup key, which is a short text.
     pub const LOOKUP_KEY: Cell = Cell::new(UNDECIDED, 1, 0);
 
     #[inline]
@@ -64,7 +65,7 @@ impl Cell {
         Cell::new(NUMBER, mantissa as u64, scale)
     }
 
-    /// `None` if the text is too long.
+    /// A cell that holds `text` inline; `None` if it is longer than `SHORT_BYTES_MAX`.
     #[inline]
     pub fn of_short_text(text: &[u8]) -> Option<Cell> {
         let mut cell = Cell::new(text.len() as u8, 0, 0);
@@ -99,25 +100,26 @@ impl Cell {
         self.kind() <= RARE
     }
 
-    /// True for a value that is all there is to know of its field.
+    /// True if the cell holds a value that was not rounded.
     #[inline]
     pub fn is_exact(&self) -> bool {
         self.is_value() && (self.kind(), self.extra()) != (DOUBLE, ROUNDED)
     }
 
-    /// True if the value has a part in [`Heaps::computed`].
+    /// True if the cell refers to data in [`Heaps::computed`].
     #[inline]
     pub fn is_computed(&self) -> bool {
         matches!(self.kind(), LONG_TEXT | RARE) && self.extra() & 1 == 1
     }
 
-    /// True if the value has no part in a heap. Equal cells of this kind have equal values.
+    /// True if the cell holds its value inline, without a heap. Such cells, if equal, have equal
+    /// values.
     #[inline]
     pub fn is_whole(&self) -> bool {
         self.kind() <= TIMESTAMP
     }
 
-    /// Equal short texts have equal cells.
+    /// True if the cell holds a text inline. Equal short texts have equal cells.
     #[inline]
     pub fn is_short_text(&self) -> bool {
         self.kind() < NULL
@@ -140,7 +142,7 @@ impl Cell {
         }
     }
 
-    /// `None` if the cell does not tell.
+    /// Whether the value is NULL; `None` for an undecided cell.
     #[inline]
     pub fn is_null(&self) -> Option<bool> {
         (self.kind() != UNDECIDED).then_some(self.kind() == NULL)
@@ -151,13 +153,13 @@ impl Cell {
         (self.kind() == BOOL).then_some(self.0[0] != 0)
     }
 
-    /// The mantissa and the scale.
+    /// The mantissa and the scale, if the cell holds an integer or a decimal inline.
     #[inline]
     pub fn number(&self) -> Option<(i64, u32)> {
         (self.kind() == NUMBER).then(|| (self.bits() as i64, self.extra()))
     }
 
-    /// The same value; a number without trailing zeros.
+    /// Strips the trailing zeros of a number. Other cells are returned unchanged.
     #[inline]
     pub fn normalized(&self) -> Cell {
         let Some((mantissa, scale)) = self.number() else {
@@ -186,12 +188,12 @@ impl Cell {
     }
 }
 
-/// Makes cells, and keeps what does not fit into them.
+/// Creates cells, and stores the data that does not fit inline.
 #[derive(Debug, Default)]
 pub struct Heap {
     is_computed: bool,
     texts: Vec<u8>,
-    /// Bytes, long decimals, and the other kinds that few jobs have.
+    /// Bytes, long decimals, and other rarely used kinds of values.
     values: Vec<Value<'static>>,
     values_bytes: usize,
 }
@@ -202,7 +204,7 @@ impl Heap {
         self.texts.capacity() + self.values_bytes
     }
 
-    /// The first `length` bytes are the text, in UTF-8. Bytes after them only make it faster.
+    /// Stores the UTF-8 text in `bytes[..length]`. Extra bytes after it only enable a fast path.
     #[inline(always)]
     pub fn put_text(&mut self, bytes: &[u8], length: usize) -> Cell {
         const MASKS: [u128; 16] = {
@@ -280,7 +282,7 @@ impl Heap {
         }
     }
 
-    /// The bytes of a text that was put here.
+    /// The bytes of a text cell that this heap created; `None` for other kinds of cells.
     #[inline]
     pub fn text<'h>(&'h self, cell: &'h Cell) -> Option<&'h [u8]> {
         match cell.kind() {
@@ -293,7 +295,7 @@ impl Heap {
         }
     }
 
-    /// The value of a cell that was put here.
+    /// The value of a cell that this heap created.
     #[inline]
     pub fn value<'h>(&'h self, cell: &'h Cell) -> Option<Value<'h>> {
         let payload = cell.bits() as u64;
@@ -321,7 +323,7 @@ impl Heap {
     }
 }
 
-/// The heap that jobs share, and that of the values which one job computes.
+/// The heap of decoded values, which jobs share, and the heap of one job's computed values.
 pub struct Heaps<'c> {
     pub decoded: &'c Heap,
     pub computed: Heap,
@@ -339,7 +341,7 @@ impl<'c> Heaps<'c> {
         }
     }
 
-    /// Either heap serves a cell that is whole.
+    /// The heap that holds a cell's data. For an inline cell, either heap works.
     #[inline]
     fn of(&self, cell: &Cell) -> &Heap {
         if cell.extra() & 1 == 1 {

@@ -1,5 +1,5 @@
-//! Classifies values by their type, and texts by their ends. This is cheap enough for every field
-//! of every record.
+//! Classifies values by their type, and strings by their first and last bytes. This is cheap enough
+//! for every field of every record.
 
 use streamgauge_common::value::Value;
 
@@ -8,14 +8,14 @@ use super::{Field, Row};
 /// A set of classes, with a bit for each.
 pub type Classes = u8;
 
-// The first four bits are those of `of_short_text`.
+// The lowest four bits are the classes that `of_short_text` returns.
 pub(super) const LONG_TEXT: Classes = 1 << 4;
 pub(super) const NUMBER: Classes = 1 << 5;
 pub(super) const BOOLEAN: Classes = 1 << 6;
-/// A number that CSV spells with leading zeros, and with more digits than an hour or a month.
+/// A CSV number with leading zeros and at least three digits, unlike an hour or a month.
 pub const PADDED: Classes = 1 << 7;
 
-/// Distinguishes `elm`, `93ms`, `$9.50` and `120`, by their first and last bytes.
+/// Classifies a string by its first and last bytes: `elm`, `93ms`, `$9.50` and `120` all differ.
 #[inline]
 pub(super) fn of_short_text(first: u8, last: u8) -> Classes {
     1 << (u8::from(matches!(first, b'+'..=b'9')) + 2 * u8::from(last.is_ascii_digit()))

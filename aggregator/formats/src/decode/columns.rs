@@ -1,8 +1,8 @@
 //! Decodes a piece of a log into a column for each field, once for all jobs that read it.
 //!
-//! Columns serve the usual records only. A record that cannot be decoded, or with which anything
-//! goes wrong in a job, is *undecided*: that job reads it again from its batch, with its own
-//! decoder. So the reasons of dead letters never depend on what other jobs read.
+//! Columns are a fast path for ordinary records. A record that cannot be decoded, or that causes
+//! any error in a job, is *undecided*: that job reads it again from its batch, with its own
+//! decoder. So the reason for a dead letter never depends on what other jobs read.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -21,16 +21,16 @@ use super::scalar::Scalar;
 use super::{Decoder, Field, Node, PathStep, Projection, RecordInput, Row, Schemas, text_or_bytes};
 use crate::format::Format;
 
-/// Bounds each of: the cells, the heap and the decompressed batches of one piece.
+/// The size limit, applied separately, for a piece's cells, heap and decompressed batches.
 const BYTES_MAX: Knob<usize> = Knob {
     production: 32 << 20,
     test: 16 << 10,
 };
 
-/// The parts of records that one job reads, or several.
+/// The fields that one or more jobs read from each record, and whether they read the key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// By slot: the path, and whether only event times read it.
+    /// For each slot: its path, and whether it is read only as an event time.
     paths: Vec<(Vec<PathStep>, bool)>,
     has_key: bool,
 }
@@ -57,7 +57,7 @@ impl Wanted {
         }
     }
 
-    /// The column for each slot of `part`; `None` unless all of it is included.
+    /// The column index for each slot of `part`; `None` unless `self` includes all of `part`.
     pub fn columns_of(&self, part: &Wanted) -> Option<Vec<usize>> {
         if part.has_key && !self.has_key {
             return None;
@@ -75,20 +75,20 @@ impl Wanted {
 pub struct Columns {
     wanted: Arc<Wanted>,
     pub heads: Vec<Head>,
-    /// The columns in a row, each with room for `capacity` records. The keys come last.
+    /// The columns one after another, each with room for `capacity` records. The keys come last.
     cells: Vec<Cell>,
     capacity: usize,
     heap: Heap,
-    /// Each batch, with the number of records up to its end.
+    /// Each decoded batch, with the cumulative number of records up to its end.
     pub batches: Vec<(usize, BatchRecords)>,
-    /// The offset after the last of these batches.
+    /// The offset after the last decoded batch.
     pub end_offset: i64,
     is_all_decoded: bool,
     rest: Vec<Bytes>,
     bytes: usize,
 }
 
-/// The facts of a record that are no fields.
+/// The metadata of a decoded record.
 #[derive(Clone, Copy, Debug)]
 pub struct Head {
     pub offset: i64,
@@ -102,23 +102,23 @@ pub struct Head {
     key: (u32, u32),
 }
 
-/// The start of a key that is null.
+/// The start position in `Head::key` that marks a null key.
 const NO_KEY: u32 = u32::MAX;
 
-/// Some neighbouring records, as one job sees them.
+/// One job's view of a range of consecutive records.
 pub struct Block<'c> {
     pub topic: &'c str,
     pub partition: i32,
     pub heads: &'c [Head],
-    /// By the job's slots. A column is owned if the job has converted values to a declared type.
+    /// A column for each of the job's slots. It is owned if it was converted to a declared type.
     pub fields: Vec<Cow<'c, [Cell]>>,
-    /// Empty unless the keys are wanted.
+    /// The record keys. Empty unless `Wanted` includes them.
     pub keys: &'c [Cell],
     pub heaps: Heaps<'c>,
     pub outcomes: Vec<Outcome>,
 }
 
-/// The verdict of a job on a record, so far.
+/// A job's verdict on a record so far: keep it, filter it out, or decode it again individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Counts,
@@ -127,7 +127,7 @@ pub enum Outcome {
 }
 
 impl Block<'_> {
-    /// Leaves those records undecided that count, and whose cell does not fit.
+    /// Marks each record that still counts as undecided if `fits` rejects its cell.
     #[inline]
     pub fn require(&mut self, cells: &[Cell], fits: impl Fn(&Cell, &Heaps<'_>) -> bool) {
         for (outcome, cell) in self.outcomes.iter_mut().zip(cells) {
@@ -143,26 +143,26 @@ impl Columns {
         &self.wanted
     }
 
-    /// The piece from its first batch that is damaged or too much. This part is not decoded.
+    /// The undecoded rest of the piece, from the first batch that is corrupt or exceeds a limit.
     pub fn rest(&self) -> &[Bytes] {
         &self.rest
     }
 
-    /// The memory that this keeps from being freed, with that of the piece.
+    /// The memory that these columns retain, in bytes, including the piece itself.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The positions of the records with these offsets.
+    /// The indices of the records with these offsets.
     #[inline]
     pub fn positions(&self, offsets: Range<i64>) -> Range<usize> {
         let position = |offset| self.heads.partition_point(|head| head.offset < offset);
         position(offsets.start)..position(offsets.end)
     }
 
-    /// Returns a function that finds the record at a position. The positions must not fall.
+    /// Returns a function that reads the record at an index. The indices must not decrease.
     pub fn cursor<'c>(&'c self) -> impl FnMut(usize) -> RecordRef<'c> {
-        // The end of the batch of the last record, its remaining records, and that record.
+        // `reading` has the current batch's end index and unread records; `last` the last one read.
         let mut reading = None;
         let mut last: Option<RecordRef<'c>> = None;
         move |at| {
@@ -229,7 +229,7 @@ impl Columns {
         }
     }
 
-    /// Reads the texts of event times, so that not every job has to.
+    /// Parses the event time strings into instants once, so that each job need not.
     fn read_times(&mut self) {
         let columns = self
             .cells
@@ -246,18 +246,18 @@ impl Columns {
     }
 }
 
-/// Makes [`Columns`].
+/// Decodes record batches into [`Columns`].
 #[derive(Debug)]
 pub struct ColumnDecoder {
     wanted: Arc<Wanted>,
     decoder: Decoder,
     is_json: bool,
-    /// Keeps what was learned of the records.
+    /// A row that is reused across records, so that the learned JSON layouts are kept.
     row: Row<'static>,
 }
 
 impl ColumnDecoder {
-    /// Records whose schema is not in `schemas` stay undecided.
+    /// Creates a decoder. Records whose schema is not in `schemas` will be undecided.
     pub fn new(format: &Format, wanted: Arc<Wanted>, schemas: &Schemas) -> ColumnDecoder {
         let mut projection = Projection::default();
         for (path, is_time) in &wanted.paths {
@@ -278,13 +278,13 @@ impl ColumnDecoder {
         &self.wanted
     }
 
-    /// The cells of a record, and its memory with them.
+    /// The number of cells per record, and the bytes per record for those cells and its `Head`.
     fn record_size(&self) -> (usize, usize) {
         let width = self.wanted.paths.len() + usize::from(self.wanted.has_key);
         (width, size_of::<Head>() + width * size_of::<Cell>())
     }
 
-    /// Has room for so many records, or for as many as fit.
+    /// Allocates columns for `records` records, or for as many as fit in `BYTES_MAX`.
     fn empty_columns(&self, records: usize, batches: usize) -> Columns {
         let (width, record_bytes) = self.record_size();
         let capacity = records.min(BYTES_MAX.get() / record_bytes);
@@ -302,8 +302,8 @@ impl ColumnDecoder {
         }
     }
 
-    /// For records that are open already; [`Columns::bytes`] counts nothing. `None` if they are no
-    /// data, are damaged, or are too much.
+    /// Decodes a batch that is already open, which [`Columns::bytes`] does not count. Returns
+    /// `None` if it is a control or internal batch, is corrupt, or exceeds a limit.
     pub fn decode_piece(&mut self, piece: &BatchRecords) -> Option<Columns> {
         let header = piece.header();
         let count = usize::try_from(header.records_count).ok()?;
@@ -317,7 +317,7 @@ impl ColumnDecoder {
         Some(columns)
     }
 
-    /// Each slice has whole batches.
+    /// Decodes a piece of a log. Each slice must consist of whole batches.
     pub fn decode(&mut self, slices: &[Bytes]) -> Columns {
         let batches = slices
             .iter()
@@ -425,7 +425,8 @@ impl ColumnDecoder {
             let decoded = match record.value {
                 Some(value) if self.is_json => {
                     let padded = with_lookahead(value, batch);
-                    // Unlike a row, the cells have nothing of the record before.
+                    // Make the layout set every field: unlike a row, the cells keep nothing of the
+                    // last record.
                     row.layouts.note_clearing();
                     if row
                         .layouts
@@ -442,7 +443,7 @@ impl ColumnDecoder {
             for (slot, field) in row.fields.iter().enumerate() {
                 cells.note(slot, field);
             }
-            // Each job counts bad values for itself.
+            // A record with bad values stays undecided, so that each job counts them itself.
             let is_decoded = !row.take_counts() && decoded.is_ok();
             columns.heads[at].is_decoded = is_decoded;
             columns.is_all_decoded &= is_decoded;

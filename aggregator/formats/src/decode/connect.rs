@@ -4,8 +4,8 @@
 //! {"schema":{"type":"struct","fields":[…]},"payload":{"after":{"price":"B8Y="},"op":"c"}}
 //! ```
 //!
-//! The payload is rewritten as plain JSON, in which decimals are numbers and times are texts. Only
-//! the schema says which values these are. A value without the envelope stays as it is.
+//! The payload is rewritten as plain JSON, in which decimals are numbers and times are strings.
+//! Only the schema identifies those values. A value without the envelope is left unchanged.
 
 use std::borrow::Cow;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -18,7 +18,7 @@ use super::binary::{date, decimal, time_of_day, timestamp};
 use super::change::is_placeholder;
 use super::{DecodeError, Field, PathStep, Projection, check_listable, children};
 
-/// The most schemas that stay parsed, and the longest text of one. Others are parsed each time.
+/// The cache's limits: the number of schemas, and the size of each. Others are parsed every time.
 const SCHEMAS_MAX: usize = 64;
 const SCHEMA_BYTES_MAX: usize = 256 << 10;
 
@@ -29,15 +29,15 @@ type Parsed = Vec<(Box<str>, Arc<Shape>)>;
 pub struct Reader {
     /// True if a path begins with `payload`, as it would with `format: json`.
     reads_payload: bool,
-    /// False for the legacy planner, which cuts times to milliseconds.
+    /// False for the legacy planner, which truncates times to milliseconds.
     is_exact: bool,
     schemas: Arc<RwLock<Parsed>>,
 }
 
-/// Where a schema has logical types. A unit is the number of its steps in a millisecond.
+/// The locations of the logical types in a schema. A `unit` is the number of ticks per millisecond.
 #[derive(Debug, PartialEq)]
 enum Shape {
-    /// No logical type is in it.
+    /// A value that contains no logical type.
     Plain,
     Struct(Vec<(String, Shape)>),
     Array(Box<Shape>),
@@ -53,7 +53,7 @@ enum Shape {
     Time {
         unit: i64,
     },
-    /// Debezium's own types stand for columns without a zone, and count as if that were UTC.
+    /// Debezium's own timestamp types are for columns without a zone, which they encode as UTC.
     Timestamp {
         unit: i64,
         has_zone: bool,
@@ -87,14 +87,14 @@ impl Reader {
         if !self.reads_payload {
             return Ok(json);
         }
-        // The payload's own members come last, so that a column `payload` wins.
+        // Add a `payload` member first, so that a real column of that name overrides it.
         Ok(match json.strip_prefix('{').map(str::trim_start) {
             Some("}") | None => format!("{{\"payload\":{json}}}"),
             Some(members) => format!("{{\"payload\":{json},{members}"),
         })
     }
 
-    /// The shape and the text of the payload; `None` if the text is no envelope.
+    /// Splits an envelope into its schema's shape and its payload; `None` if it is not an envelope.
     fn open<'t>(&self, text: &'t str) -> Result<Option<(Arc<Shape>, &'t str)>, DecodeError> {
         check_listable(text.as_bytes())?;
         if let Some(opened) = self.open_as_usual(text) {
@@ -114,7 +114,8 @@ impl Reader {
         Ok(Some((shape, payload)))
     }
 
-    /// Connect writes the schema first and without blanks, so a known one need not be scanned.
+    /// The fast path of `open`. Connect writes the schema first and without whitespace, so a cached
+    /// schema is matched as a prefix instead of being scanned.
     fn open_as_usual<'t>(&self, text: &'t str) -> Option<(Arc<Shape>, &'t str)> {
         let rest = text.strip_prefix("{\"schema\":")?;
         let (shape, length) = self.known(|known| rest.starts_with(known))?;
@@ -123,7 +124,7 @@ impl Reader {
         members(payload).map(|_| (shape, payload))
     }
 
-    /// A parsed schema, with the length of its text.
+    /// The first cached schema whose text satisfies `is_wanted`, with the length of that text.
     fn known(&self, is_wanted: impl Fn(&str) -> bool) -> Option<(Arc<Shape>, usize)> {
         let schemas = self.schemas.read().unwrap_or_else(PoisonError::into_inner);
         let (text, shape) = schemas.iter().find(|(text, _)| is_wanted(text))?;
@@ -144,7 +145,8 @@ impl Reader {
 }
 
 impl Shape {
-    /// `None` if a decimal has no scale. serde_json bounds the depth.
+    /// The shape of a schema; `None` if a decimal has no scale. serde_json limits the recursion
+    /// depth.
     fn of(schema: &Json) -> Option<Shape> {
         let timestamp = |unit, has_zone| Shape::Timestamp { unit, has_zone };
         let name = schema["name"].as_str().unwrap_or_default();
@@ -196,8 +198,8 @@ impl Shape {
         }
     }
 
-    /// A value that does not fit its type stays as it is, and so fails only where it is used. That
-    /// also serves `decimal.format=NUMERIC`.
+    /// Appends `value` as plain JSON. One that does not match its type is copied unchanged, so it
+    /// fails only where it is used. That also covers `decimal.format=NUMERIC`.
     fn write(&self, value: &str, is_exact: bool, json: &mut String) {
         let start = json.len();
         if self.convert(value, is_exact, json).is_none() {
@@ -216,7 +218,7 @@ impl Shape {
                     found.map_or(&Shape::Plain, |(_, shape)| shape)
                 });
             }
-            // Connect writes a map whose keys are no texts as a list of pairs.
+            // Connect writes a map with non-string keys as a list of pairs.
             Shape::Map(values) if value.starts_with('[') => {
                 return write_array(value, json, |pair, json| {
                     let [key, value] = elements(pair)?[..] else {
@@ -295,7 +297,7 @@ fn write_array(
     Some(())
 }
 
-/// `None` unless the text is an object, and ends with its last member.
+/// The members of a JSON object; `None` for any other value, or if text follows the object.
 fn members(text: &str) -> Option<Vec<(&str, &str)>> {
     let members = children(text.starts_with('{').then_some(text)?)?;
     let end = members.last().map_or(1, |(_, last)| {
@@ -309,7 +311,7 @@ fn elements(text: &str) -> Option<Vec<&str>> {
     Some(elements.into_iter().map(|(_, element)| element).collect())
 }
 
-/// The text that stands between the quotes of a JSON string.
+/// Unescapes the text between the quotes of a JSON string.
 fn unescaped(raw: &str) -> Cow<'_, str> {
     let parsed = raw
         .contains('\\')

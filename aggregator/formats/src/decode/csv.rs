@@ -34,7 +34,7 @@ const ZEEK_DIRECTIVES: [&[u8]; 9] = [
 pub struct Reader {
     delimiter: u8,
     columns: Vec<Column>,
-    /// True if any number of cells may follow those of the columns.
+    /// True if a line may have extra cells after the declared columns, which are ignored.
     skips_rest: bool,
     skips_any: bool,
 }
@@ -44,9 +44,9 @@ pub struct Column {
     pub name: String,
     pub kind: CsvType,
     is_skipped: bool,
-    /// The slots of the paths that spell the name; none if no expression reads the column.
+    /// The slots whose path equals the column's name; empty if no expression reads the column.
     pub slots: Vec<usize>,
-    /// Why a cell of this column is bad, once one was.
+    /// The error message for a bad cell in this column, built on first use.
     reason: OnceLock<&'static str>,
 }
 
@@ -60,8 +60,8 @@ impl Reader {
         }
     }
 
-    /// Returns the number of bad cells, and the reason for one. They are errors unless
-    /// `bad_values_are_null`, or only aggregates read them.
+    /// Decodes a line into `slots`. Returns the number of bad cells, and the reason for one. A bad
+    /// cell is an error unless `bad_values_are_null` is set or only aggregates read it.
     pub fn read<'a>(
         &self,
         value: &'a [u8],
@@ -88,7 +88,7 @@ impl Reader {
             }
             Ok(())
         });
-        // A comment may have as many cells as a row.
+        // Skip a bad line that begins with `# `: it is a comment, even with as many cells as a row.
         if (read.is_err() || bad_values > 0) && line.starts_with(b"# ") && !line.contains(&b'\n') {
             return Err(DecodeError::NoData);
         }
@@ -107,7 +107,7 @@ impl Reader {
         self.columns.iter().filter(|column| !column.is_skipped)
     }
 
-    /// A cell that is not of its column's type is a text here.
+    /// Converts a line to a JSON object. A cell that does not match its column's type is a string.
     pub fn to_json(&self, value: &[u8]) -> Result<String, DecodeError> {
         let mut json = String::new();
         self.cells(self.data_line(value)?, |column, cell| {
@@ -129,19 +129,20 @@ impl Reader {
         Ok(json + "}")
     }
 
-    /// The line without its byte order mark and line break, unless it has no data.
+    /// Strips the byte order mark and line break. Fails for a blank line, a header or a comment.
     #[inline]
     fn data_line<'a>(&self, value: &'a [u8]) -> Result<&'a [u8], DecodeError> {
         let line = value.strip_prefix(BYTE_ORDER_MARK).unwrap_or(value);
         let line = line.strip_suffix(b"\n").unwrap_or(line);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        // With a single column, a blank line is an empty cell. `sep=;` is Excel's.
+        // Skip Excel's `sep=;`, and blank lines unless they are the empty cell of a single column.
         let is_blank = (self.columns.len() > 1 || self.skips_rest)
             && (trim_start(line, self.delimiter).is_empty()
                 || matches!(line, [b's', b'e', b'p', b'=', _]));
         match is_blank || self.is_header(line) || line.starts_with(b"#") && self.is_comment(line)? {
             true => Err(DecodeError::NoData),
-            // A wrong count of skipped columns may cause no other error.
+            // Look for a shifted header here: a wrong number of skipped columns may cause no other
+            // error.
             false
                 if self.skips_any
                     && self.has_only_words(line)
@@ -155,7 +156,7 @@ impl Reader {
 
     #[inline]
     fn is_header(&self, line: &[u8]) -> bool {
-        // A single cell may well be a value that resembles the name.
+        // With a single column, require an exact match, since a value may resemble the name.
         let is_name = |column: &Column, cell: Cell<'_>| match self.columns.len() {
             1 if !self.skips_rest => cell.text == column.name.as_bytes(),
             _ => column.is_skipped || spells(cell, &column.name) || repeats(cell, &column.name),
@@ -163,7 +164,7 @@ impl Reader {
         let has_names = self.cells(line, |column, cell| {
             is_name(column, cell).then_some(()).ok_or("")
         });
-        // If one name is all there is to compare, the skipped cells must look like names too.
+        // With only one named column, the skipped cells must look like names too.
         has_names.is_ok()
             && (!self.skips_any || self.named().count() > 1 || self.has_only_words(line))
     }
@@ -177,9 +178,10 @@ impl Reader {
         self.texts(line).enumerate().all(is_word)
     }
 
-    /// Rows may begin with `#` too, as a color or a ticket does. So a comment must differ from a
-    /// row in its number of cells, or in its first word where that number says little. `Err` if it
-    /// is a header such as `#Fields: date time` that contradicts the declaration.
+    /// True if a line that begins with `#` is a comment. Rows may begin with `#` too, as a colour
+    /// or a ticket does. So a comment must have the wrong number of cells or, where that is
+    /// inconclusive, begin with a directive. Fails for a header such as `#Fields: date time` that
+    /// contradicts the declaration.
     #[cold]
     fn is_comment(&self, line: &[u8]) -> Result<bool, DecodeError> {
         let words = line.split(u8::is_ascii_whitespace);
@@ -200,7 +202,7 @@ impl Reader {
         }
     }
 
-    /// True if one of these names is that of a column in another position.
+    /// True if one of `names` belongs to a column that is declared at a different position.
     fn has_moved<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
         let cells = names.map(|text| Cell {
             text,
@@ -213,7 +215,7 @@ impl Reader {
         })
     }
 
-    /// True if these are the names of all columns, but one is in another position.
+    /// True if `names` includes every named column, but not all at their declared positions.
     fn is_reordered<'a>(&self, names: impl Iterator<Item = &'a [u8]> + Clone) -> bool {
         let is_quoted = false;
         let is_name = |text, column: &Column| spells(Cell { text, is_quoted }, &column.name);
@@ -263,13 +265,13 @@ impl Reader {
         }
     }
 
-    /// The texts of all cells, whatever the columns are.
+    /// The raw text of every cell in the line, regardless of the declared columns.
     fn texts<'a>(&self, line: &'a [u8]) -> impl Iterator<Item = &'a [u8]> + Clone {
         let cells = std::iter::successors(self.split(line), |(_, rest)| self.split((*rest)?));
         cells.map(|(cell, _)| cell.text)
     }
 
-    /// Fails if the cells that are skipped hide a further row.
+    /// Returns `None` if the skipped trailing cells contain the start of another row.
     fn check_rest(&self, cells: &[u8]) -> Option<()> {
         let mut rest = cells.contains(&b'\n').then_some(cells);
         while let Some(text) = rest {
@@ -286,7 +288,7 @@ impl Reader {
 }
 
 impl Column {
-    /// `None` stands for a column that is skipped.
+    /// Builds the columns from their declarations, where `None` is a skipped column.
     pub fn all<'c>(
         declared: impl Iterator<Item = Option<&'c (String, CsvType)>>,
         projection: &Projection,
@@ -306,7 +308,7 @@ impl Column {
         columns.collect()
     }
 
-    /// Why a value is bad. The column's name follows `subject`.
+    /// The error message for a bad value: `subject`, the column's name and its expected type.
     #[cold]
     pub fn reason(&self, subject: &str) -> &'static str {
         const NAME_CHARS_MAX: usize = 100;
@@ -323,8 +325,8 @@ impl Column {
     }
 }
 
-/// Keeps a reason for the life of the process, since records are counted by static reasons. `None`
-/// once there are too many.
+/// Leaks a reason to make it `'static`, since bad records are counted by static reasons. Reuses
+/// equal ones, and returns `None` once there are too many.
 fn intern(reason: String) -> Option<&'static str> {
     const REASONS_MAX: usize = 4096;
     static REASONS: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
@@ -337,7 +339,7 @@ fn intern(reason: String) -> Option<&'static str> {
     Some(reason)
 }
 
-/// `None` if the cell is not of this type.
+/// Parses a cell as the type `kind`; `None` if it is not of that type.
 #[inline]
 fn field(cell: Cell<'_>, kind: CsvType) -> Option<Field<'_>> {
     let text = std::str::from_utf8(cell.text).ok()?;
@@ -354,7 +356,7 @@ fn field(cell: Cell<'_>, kind: CsvType) -> Option<Field<'_>> {
     }))
 }
 
-/// True for the cell `a` and the name `a_2`, as detection numbers repeated and empty names.
+/// True for the cell `a` and the name `a_2`. Column detection numbers repeated and empty names.
 #[inline]
 fn repeats(cell: Cell<'_>, name: &str) -> bool {
     let base = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
@@ -375,7 +377,7 @@ fn spells(cell: Cell<'_>, name: &str) -> bool {
         || !name.is_ascii() && (is_as_long || name.contains('\u{fffd}')) && in_lower_case()
 }
 
-/// `None` if the text is not of this type. Logs write `-` for a missing value.
+/// Parses `text` as `kind`; `None` if that fails. Empty text and `-`, as in logs, are NULL.
 #[inline]
 pub(super) fn number_or_boolean(text: &str, kind: CsvType) -> Option<Field<'_>> {
     match (text, kind) {

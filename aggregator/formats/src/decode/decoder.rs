@@ -21,7 +21,7 @@ use crate::encode::AvroResults;
 use crate::format::{Format, LineFormat, Plain};
 use crate::schema::SchemaType;
 
-/// Bounds the JSON of a binary value, in which each element repeats the names of its fields.
+/// The size limit for a binary value as JSON, where each element repeats its field names.
 const JSON_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Debug)]
@@ -42,14 +42,13 @@ enum Method {
     Plain(Plain),
     Connect(connect::Reader),
     Lines(lines::Reader),
-    /// The rows of a request; see [`otlp`].
+    /// The rows of an OTLP request; see [`otlp`].
     Otlp,
     /// See [`Decoder::of_results`].
     Results(Arc<AvroResults>),
 }
 
-/// The readers that were compiled for a row, sorted by schema id. They lie in the row so that
-/// decoding takes no lock.
+/// The compiled readers, sorted by schema id. Each row has its own, so that decoding takes no lock.
 #[derive(Debug, Default)]
 pub(super) struct Readers(Vec<(i32, Reader)>);
 
@@ -60,7 +59,8 @@ enum Reader {
 }
 
 impl Decoder {
-    /// All expressions over the input must have been compiled into `projection`.
+    /// Creates a decoder. All expressions over the input must already be compiled into
+    /// `projection`.
     pub fn new(format: &Format, mut projection: Projection, schemas: &Schemas) -> Decoder {
         let window_time = WindowTime::new(&mut projection);
         let typed = TypedSlots::new(&mut projection);
@@ -84,8 +84,9 @@ impl Decoder {
         }
     }
 
-    /// For alert rules, which need the group of a result and its JSON. Results in Avro have their
-    /// group in the key, and need no registry: their schema follows from their declaration.
+    /// A decoder for alert rules, which need a result's group and its JSON. Avro results have their
+    /// group in the key, and need no registry, since their schema is derived from their
+    /// declaration.
     pub fn of_results(avro: Option<Arc<AvroResults>>, projection: Projection) -> Decoder {
         Decoder {
             projection,
@@ -114,7 +115,7 @@ impl Decoder {
         self.typed.type_of(slot)
     }
 
-    /// An upper bound on the bytes of a value that the projection's fields have.
+    /// An upper bound on how many bytes of `value` belong to the projection's fields.
     pub fn bytes_read(&self, value: &[u8]) -> usize {
         let root = &self.projection.nodes[ROOT];
         match self.method {
@@ -146,7 +147,7 @@ impl Decoder {
         let Some(name) = self.projection.unknown_field(&served) else {
             return Ok(());
         };
-        // Without quotes, `bytes-sent` is a subtraction.
+        // Suggest quotes if needed: without them, `bytes-sent` parses as a subtraction.
         let prefix = format!("{name}-");
         let advice = match known.iter().find(|it| it.starts_with(&prefix)) {
             Some(whole) => format!("; quote a name with a hyphen, as in \"{whole}\""),
@@ -163,8 +164,8 @@ impl Decoder {
         Err(format!("has no field '{name}', only {known}{advice}"))
     }
 
-    /// The whole value of a record that was decoded, as JSON in which the projection's paths hold.
-    /// This may fail with [`DecodeError::NeedsSchema`] too.
+    /// Converts the whole value of a decoded record to JSON, in which the projection's paths are
+    /// valid. Like decoding, this may fail with [`DecodeError::NeedsSchema`].
     pub fn to_json<'a>(&self, value: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
         self.to_json_at(value, -1)
     }
@@ -201,7 +202,7 @@ impl Decoder {
     }
 
     /// Decodes one record into `row`, which must not be used with another decoder. After
-    /// [`DecodeError::NeedsSchema`] the record is to be decoded again; other errors make it bad.
+    /// [`DecodeError::NeedsSchema`], decode the record again. Any other error means a bad record.
     #[inline]
     pub fn decode<'a>(
         &self,
@@ -228,7 +229,7 @@ impl Decoder {
         self.typed.convert_row(&self.projection, row)
     }
 
-    /// Gives shared columns the declared types, as [`Decoder::decode`] does for a row.
+    /// Converts shared columns to the declared types, as [`Decoder::decode`] does for a row.
     pub fn convert_block(&self, block: &mut Block<'_>) {
         if let Some(window_time) = self.window_time {
             window_time.fill_block(block);
@@ -239,7 +240,7 @@ impl Decoder {
     #[inline(never)]
     fn decode_value(&self, row: &mut Row<'_>) -> Result<(), DecodeError> {
         let value = row.record.value.ok_or(match self.method {
-            // Debezium sends a tombstone after each delete, for the sake of compaction.
+            // A tombstone is no error here: Debezium sends one after each delete, for compaction.
             Method::Connect(_) => DecodeError::NoData,
             _ => DecodeError::NoValue,
         })?;
@@ -294,7 +295,8 @@ impl Decoder {
                 row.value_as_json = avro.to_json(value);
                 match row.value_as_json {
                     Some(_) => self.decode_json(row.record.key, row),
-                    // The key stands in for the value of a result that was taken back.
+                    // For a retracted result, the key was passed in place of the value, so decode
+                    // it as JSON.
                     None => self.decode_json(Some(value), row),
                 }
             }
@@ -319,7 +321,8 @@ impl Decoder {
         decoded
     }
 
-    /// Decodes the JSON of a value. The row cannot borrow from that, and gets copies.
+    /// Converts the value to JSON and decodes that. The fields are copied, as the JSON is
+    /// temporary.
     fn decode_as_json(&self, value: &[u8], row: &mut Row<'_>) -> Result<(), DecodeError> {
         let json = self.to_json_at(value, row.record.timestamp)?;
         let mut of_json = Row::new();
@@ -356,7 +359,7 @@ impl Decoder {
 }
 
 impl Readers {
-    /// Returns the reader's position.
+    /// Caches a reader, first emptying the cache if it is full, and returns the reader's index.
     fn add(&mut self, id: i32, reader: Reader) -> usize {
         if self.0.len() >= SCHEMAS_MAX {
             self.0.clear();
@@ -367,7 +370,7 @@ impl Readers {
     }
 }
 
-/// Files of JSON lines may have blank lines, which tools pass on.
+/// Replaces `error` with `NoData` for a blank value: tools forward the blank lines of JSON files.
 #[cold]
 fn unless_blank(error: DecodeError, value: Option<&[u8]>) -> DecodeError {
     match value.is_some_and(|value| value.trim_ascii().is_empty()) {
@@ -395,7 +398,7 @@ fn read_plain(plain: Plain, value: &[u8]) -> Result<Value<'_>, DecodeError> {
     })
 }
 
-/// The value without the faults that jobs tolerate in JSON.
+/// The value as valid JSON, with the faults that jobs tolerate repaired.
 fn valid_json(value: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
     repaired(value).ok_or(DecodeError::Unfit(Fault::NotJson.text()))
 }

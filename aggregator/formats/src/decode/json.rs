@@ -19,11 +19,11 @@ pub(super) struct Scanner<'a, 'p> {
     at: usize,
     nodes: &'p [Node],
     fields: &'p mut [Field<'a>],
-    /// Gets the values that are not inside an array.
+    /// If set, collects the positions of the values that are not inside an array.
     notes: Option<&'p mut Notes>,
-    /// True once a path may lie behind a key with dots or in a list of pairs.
+    /// Set when a path may match a dotted key or a list of pairs, which needs a second pass.
     needs_search: bool,
-    /// True once the source is known not to be valid JSON.
+    /// Set when the scanner has tolerated a fault, so the source is not strictly valid JSON.
     pub has_faults: bool,
     pub has_blanks_or_escapes: bool,
 }
@@ -56,13 +56,13 @@ impl<'a, 'p> Scanner<'a, 'p> {
         Scanner::new(source, &[], &mut [])
     }
 
-    /// Notes down where the record's values lie.
+    /// Makes the scanner record the positions of the record's values in `notes`.
     pub(super) fn with_notes(mut self, notes: Option<&'p mut Notes>) -> Scanner<'a, 'p> {
         self.notes = notes;
         self
     }
 
-    /// Scans the value at a position within a record, for the node at a position in the tree.
+    /// Scans the value at byte `start` of a record into the projection node with index `node`.
     /// Returns the position after the value, or `None` unless it is valid JSON.
     pub(super) fn value_at(
         mut self,
@@ -87,10 +87,10 @@ impl<'a, 'p> Scanner<'a, 'p> {
         self.value(None, 0).ok().map(|()| self.at)
     }
 
-    /// Reads the value at a place that the search has found.
+    /// Scans the value that the search found at `place` into its node's slots.
     pub(super) fn store(mut self, place: &Place) {
         self.at = place.value.start;
-        // The value was scanned before, so it is not malformed.
+        // Ignore the result: the value was scanned before, so it cannot be malformed.
         _ = self.value(self.nodes.get(place.node), place.depth);
     }
 
@@ -109,7 +109,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         Ok(())
     }
 
-    /// Scans the source, which must be one value. Returns the value's place in it.
+    /// Scans the source, which must be exactly one value, and returns that value's byte range.
     pub(super) fn whole(&mut self, node: Option<&'p Node>) -> Result<Range<usize>, DecodeError> {
         let start = self.skip_prefix();
         self.value(node, 0)?;
@@ -131,7 +131,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         }
     }
 
-    /// Skips what may stand before the value. Returns the value's position.
+    /// Skips a byte order mark and whitespace before the value. Returns the value's position.
     pub(super) fn skip_prefix(&mut self) -> usize {
         if self.at == 0 && self.source.bytes.starts_with(BYTE_ORDER_MARK) {
             self.has_faults = true;
@@ -188,7 +188,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         }
     }
 
-    /// Scans one value, and lists it with its parts on so many levels.
+    /// Scans one value, and appends it to `entries` with its descendants, up to `levels` deep.
     #[inline(always)]
     pub(super) fn outline(
         &mut self,
@@ -226,7 +226,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         )
     }
 
-    /// Like [`Scanner::value`], without a call for the usual values that nobody reads.
+    /// Like [`Scanner::value`], but skips unwanted strings and numbers without calling it.
     #[inline(always)]
     fn child(&mut self, node: Option<&'p Node>, depth: usize) -> Result<(), DecodeError> {
         match (node, self.peek()) {
@@ -236,7 +236,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         }
     }
 
-    /// Scans one value; `node` says which parts of it are kept.
+    /// Scans one value, and stores the parts that `node` selects.
     fn value(&mut self, node: Option<&'p Node>, depth: usize) -> Result<(), DecodeError> {
         match self.peek() {
             Some(b'"') => {
@@ -310,7 +310,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         }
     }
 
-    /// Reads a member up to its value.
+    /// Reads a member's name and colon, and stops at its value.
     #[inline(always)]
     fn member_name(&mut self) -> Result<StringToken, DecodeError> {
         if self.peek() != Some(b'"') {
@@ -395,8 +395,8 @@ impl<'a, 'p> Scanner<'a, 'p> {
         }
     }
 
-    /// Clears what an earlier duplicate left below `node`, and marks the paths that this kind of
-    /// container cannot have.
+    /// Stores a container in `node`, clears any values that a duplicate key left below it, and
+    /// marks the paths that this kind of container cannot have.
     fn open_container<T>(
         &mut self,
         node: &'p Node,
@@ -441,7 +441,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         Ok(())
     }
 
-    /// Reads NaN or an infinity. Anything else is malformed for this reason.
+    /// Reads NaN or an infinity. Any other text fails as malformed, with `reason`.
     #[cold]
     fn not_finite(
         &mut self,
@@ -524,7 +524,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         }
     }
 
-    /// Reads a string token, from its opening quote to behind the closing one.
+    /// Reads a string token, from its opening quote through its closing one.
     #[inline(always)]
     fn string(&mut self) -> Result<StringToken, DecodeError> {
         const ONES: u64 = u64::from_ne_bytes([1; 8]);

@@ -58,7 +58,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// True if [`Source::string`] is this text. Escapes only make a string longer.
+    /// True if [`Source::string`] would equal `text`. Escapes only make the raw string longer.
     #[inline]
     pub fn spells(&self, between_quotes: Range<usize>, text: &str) -> bool {
         let raw = self.part(between_quotes.clone());
@@ -80,12 +80,12 @@ impl<'a> Source<'a> {
 
 /// A member of an object, or an element of an array.
 pub(super) struct Child {
-    /// The bytes between the quotes; empty for an element.
+    /// The range of a member's name, without its quotes; empty for an array element.
     pub name: Range<usize>,
     pub value: Range<usize>,
 }
 
-/// Fails if a text has too many values to list them. A list takes up to 30 times their size.
+/// Fails if a JSON text has too many values to collect, which takes up to 30 times their size.
 pub(super) fn check_listable(text: &[u8]) -> Result<(), DecodeError> {
     const COMMAS_MAX: usize = 1 << 20;
     let commas = || text.iter().filter(|byte| **byte == b',').count();
@@ -104,8 +104,8 @@ pub fn child_count(text: &str) -> Option<usize> {
     scanner.each_child(start, |_| count += 1).map(|()| count)
 }
 
-/// The size of an object's names, and of the members that are wanted. Names with escapes count as
-/// wanted. `None` if the value is malformed.
+/// The total bytes of an object's member names and of its wanted members' values. A name with
+/// escapes counts as wanted. `None` if the value is malformed.
 pub(super) fn member_bytes(value: &[u8], is_wanted: impl Fn(&str) -> bool) -> Option<usize> {
     let source = Source::of_bytes(value);
     let mut scanner = Scanner::skipping(source);
@@ -118,8 +118,8 @@ pub(super) fn member_bytes(value: &[u8], is_wanted: impl Fn(&str) -> bool) -> Op
     scanner.each_child(start, count).map(|()| bytes)
 }
 
-/// The texts of the members of an object, each with its name as written, or those of the elements
-/// of an array. They keep their faults. `None` if the text is malformed.
+/// The members of an object or the elements of an array, as raw (name, value) text with any faults
+/// left in. `None` if the text is malformed.
 pub fn children(text: &str) -> Option<Vec<(&str, &str)>> {
     let mut scanner = Scanner::skipping(Source::of_text(text));
     let (start, mut children) = (scanner.skip_prefix(), Vec::with_capacity(16));
@@ -146,7 +146,7 @@ pub(super) fn holds_json(text: &str) -> bool {
         && Scanner::skipping(Source::of_text(text)).whole(None).is_ok()
 }
 
-/// Writes a value that the scanner accepts as valid JSON without white space.
+/// Rewrites a value that the scanner accepts as strictly valid JSON, without whitespace.
 pub fn compact(value: &[u8]) -> String {
     let source = Source::of_bytes(value);
     let mut json = String::with_capacity(value.len());
@@ -183,7 +183,7 @@ fn write_word(word: &str, json: &mut String) {
 }
 
 /// Reads NaN or an infinity at the start of the bytes, as Python, Java or C write them. Returns its
-/// length, and the JSON string that stands for it.
+/// length, and the JSON string that represents it.
 pub(super) fn not_finite(bytes: &[u8]) -> Option<(usize, &'static str)> {
     let sign = usize::from(matches!(bytes.first(), Some(b'+' | b'-')));
     let word = ["nan", "infinity", "inf"].into_iter().find(|word| {
@@ -216,7 +216,7 @@ pub fn unescape(raw: &str) -> String {
 }
 
 pub enum Escape {
-    /// A character, and the number of bytes after the backslash that stand for it.
+    /// The character, and the length in bytes of its escape after the backslash.
     Valid(char, usize),
     LoneSurrogate,
     Unknown,

@@ -5,10 +5,11 @@
 //! these bytes and reading the scalars in between. Where it differs, the scanner decodes the whole
 //! record, and its layout is learned.
 //!
-//! The layouts form an automaton. Two of them join again after the same member if they have had the
-//! same members that somebody reads, and are in the same object. So optional members that nobody
-//! reads add a transition each, and do not multiply the layouts. After a key with dots that a job
-//! reads, a layout joins no other, because the meaning of that key depends on the whole record.
+//! The layouts form an automaton. Two layouts merge after the same member if they are in the same
+//! object and have had the same projected members. So each optional member that the job does not
+//! read adds one transition, and does not multiply the layouts. After a dotted key that the job
+//! reads, a layout never merges with another, because the meaning of that key depends on the whole
+//! record.
 //!
 //! This accepts a record only if the scanner would, and gives the same fields:
 //! - Equal bytes in the same [`State`] mean what they meant in the record that was learned.
@@ -33,12 +34,12 @@ use super::scalar::{Ahead, Read, Scalar, ahead, scalar, short_scalar, skip};
 use super::search::Place;
 use super::{Field, Node};
 
-/// Decoding is fastest if so many bytes follow a record, whatever they are.
+/// Decoding is fastest if the buffer has this many bytes, of any content, after a record.
 pub(super) const LOOKAHEAD_BYTES: usize = BETWEEN_BYTES_MAX + size_of::<Ahead>();
-/// Longer stretches between two values take several parts.
+/// The most bytes in a [`Part`]. Longer text between two values is split into several parts.
 const BETWEEN_BYTES_MAX: usize = 31;
 
-/// The layouts are forgotten when so many were learned, or when they have so many parts.
+/// All layouts are discarded when their number reaches this limit, or their parts `PARTS_MAX`.
 const LAYOUTS_MAX: Knob<u32> = Knob {
     production: 128,
     test: 16,
@@ -47,28 +48,28 @@ const PARTS_MAX: usize = 4096;
 /// The most values in a layout, and the most bytes between them.
 const VALUES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 8 * 1024;
-/// A layout pays for its learning if it recognises so many records.
+/// The number of records that a layout must match to repay the cost of learning it.
 const USEFUL_RECORDS: u32 = 16;
-/// If layouts do not recur, this many records are scanned before the next is learned.
+/// The most records to scan before learning the next layout, when layouts do not recur.
 const PAUSE_MAX: u32 = 1024;
 
-/// See the top of this file. Belongs to one projection.
+/// The automaton of learned layouts (see the module docs). Valid for only one projection.
 #[derive(Debug)]
 pub(super) struct Layouts {
     parts: Vec<Part>,
-    /// The first part of some layout, or [`NONE`]; the others follow as [`Part::other`].
+    /// The index of the start part, or [`NONE`]. Its alternatives are linked by [`Part::other`].
     first: usize,
-    /// The first of the parts that may follow each state.
+    /// For each parser state, the index of the first of the parts that may follow it.
     states: BTreeMap<State, usize>,
     /// The number of layouts.
     learned: u32,
-    /// The ends of the layouts.
+    /// The final states of the layouts, indexed by [`Then::End`].
     ends: Vec<End>,
-    /// The layout of the row's last record, unless the scanner decoded it.
+    /// The index in `ends` of the last record's layout. `None` if the scanner decoded that record.
     last: Option<usize>,
-    /// Records that were recognised since the layouts were last forgotten.
+    /// The number of records that matched a layout since the layouts were last discarded.
     recognised: u32,
-    /// How many records are scanned before the next layout is learned, and how many still are.
+    /// The number of records to scan before learning another layout; `pause_left` counts it down.
     pause: u32,
     pause_left: u32,
 }
@@ -77,9 +78,9 @@ pub(super) struct Layouts {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
     depth: usize,
-    /// The nodes that have had a value, in their order in the projection.
+    /// The projection nodes that have had a value so far, sorted by index.
     nodes: Vec<(usize, Seen)>,
-    /// The last bytes before the value. They only keep the choice of next parts small.
+    /// The last bytes before the value. They only serve to give each state fewer next parts.
     before: Vec<u8>,
 }
 
@@ -90,35 +91,35 @@ enum Seen {
     ClosedObject,
 }
 
-/// The position of a part that does not exist.
+/// The index that stands for "no part".
 const NONE: usize = usize::MAX;
 
-/// The bytes before a value, or before the end of the record.
+/// A transition of the automaton: the fixed bytes before a value or before the record's end.
 #[derive(Debug)]
 struct Part {
     between: Between,
     then: Then,
     /// The part after the value, or [`NONE`].
     next: usize,
-    /// A part that other layouts have in this place, or [`NONE`].
+    /// The alternative part to try if this one does not match, or [`NONE`].
     other: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Then {
-    /// A value that nobody reads.
+    /// A value that the job does not read.
     Unread { depth: usize },
-    /// A value for one slot alone.
+    /// A value that sets exactly one slot.
     Slot {
         slot: usize,
         node: usize,
         depth: usize,
     },
-    /// A value with paths that lead through it.
+    /// A value whose node has projected paths below it.
     Paths { node: usize, depth: usize },
     /// The next part, without a value in between.
     More,
-    /// The record's end: a position in [`Layouts::ends`].
+    /// The end of the record, with an index into [`Layouts::ends`].
     End(usize),
 }
 
@@ -128,15 +129,15 @@ struct End {
     constant: Vec<(usize, Field<'static>)>,
 }
 
-/// The values of a record, as the scanner notes them down.
+/// The positions of a record's values, which the scanner collects for learning its layout.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     values: Vec<Noted>,
-    /// Nodes that had a value.
+    /// The projection nodes that had a value.
     nodes: Vec<usize>,
-    /// The objects that have a node.
+    /// The projection node and the byte range of each object that has a node.
     objects: Vec<(usize, Range<usize>)>,
-    /// The position after the first key with dots that leads to a node.
+    /// The byte offset after the first dotted key that leads to a projection node.
     pub(super) first_dotted: Option<usize>,
     /// True if the layout cannot be learned.
     is_unfit: bool,
@@ -151,7 +152,7 @@ struct Noted {
 }
 
 impl Notes {
-    /// Notes a value that is not inside an array.
+    /// Records the byte range of a value that is not inside an array.
     pub(super) fn add(
         &mut self,
         bytes: Range<usize>,
@@ -176,7 +177,8 @@ impl Notes {
         }
     }
 
-    /// The state after a value. `None` if the layout must join no other from there on.
+    /// The parser state after `value`. `None` if from there on the layout must not merge with
+    /// others.
     fn state_after(&self, value: &Noted, between: &[u8]) -> Option<State> {
         if self.first_dotted.is_some_and(|at| at < value.to) {
             return None;
@@ -197,7 +199,7 @@ impl Notes {
         })
     }
 
-    /// Gives their nodes to the values behind keys with dots, which were noted as unread.
+    /// Assigns projection nodes to the values of dotted keys, which the scanner recorded as unread.
     pub(super) fn add_dotted<'p>(
         &mut self,
         places: impl Iterator<Item = &'p Place>,
@@ -211,7 +213,8 @@ impl Notes {
                 self.is_unfit |= value.node.replace(place.node).is_some();
             }
         }
-        // A value sets all paths below it, which would undo the work of a key with dots.
+        // Reject the layout if a value has a matched node below it. Storing that value sets all
+        // paths below it, and would overwrite the value of a dotted key.
         for above in self.values.iter().filter_map(|value| value.node) {
             let is_below = |node: &usize| {
                 let mut slots = nodes[*node].slots();
@@ -233,13 +236,14 @@ impl Default for Layouts {
             last: None,
             recognised: 0,
             pause: 0,
-            // Many rows decode only one record, and learning is quadratic in its fields.
+            // Skip the first record: many rows decode only one, and learning is quadratic in its
+            // fields.
             pause_left: 1,
         }
     }
 }
 
-/// A value with the bytes that follow it, if it is a part of `batch`.
+/// Extends `value` by [`LOOKAHEAD_BYTES`] if it lies in `batch` and enough bytes follow it.
 #[inline]
 pub(super) fn with_lookahead<'a>(value: &'a [u8], batch: &'a [u8]) -> &'a [u8] {
     let start = value.as_ptr().addr().wrapping_sub(batch.as_ptr().addr());
@@ -247,12 +251,12 @@ pub(super) fn with_lookahead<'a>(value: &'a [u8], batch: &'a [u8]) -> &'a [u8] {
     rest.get(..value.len() + LOOKAHEAD_BYTES).unwrap_or(value)
 }
 
-/// Takes the fields of a record.
+/// Receives the fields of a record as they are decoded.
 pub trait Sink {
-    /// Takes a scalar, which need not be put into `fields`.
+    /// Receives the scalar for `slot`. The sink need not store it in `fields`.
     fn put<'a>(&mut self, slot: usize, scalar: Scalar<'a>, fields: &mut [Field<'a>]);
 
-    /// Sees a field that was set in another way.
+    /// Notifies the sink of a field that was set without [`Sink::put`].
     fn note(&mut self, slot: usize, field: &Field<'_>);
 
     fn note_node(&mut self, node: &Node, fields: &[Field<'_>]) {
@@ -262,7 +266,7 @@ pub trait Sink {
     }
 }
 
-/// The sink that leaves everything in the fields.
+/// A sink that only stores each scalar in `fields`.
 pub struct Fields;
 
 impl Sink for Fields {
@@ -277,8 +281,8 @@ impl Sink for Fields {
 }
 
 impl Layouts {
-    /// Decodes a record of a known layout, which is the first `length` of the bytes. If this
-    /// returns false, some fields may have been set.
+    /// Decodes the record in the first `length` bytes. Returns false if it matches no known layout,
+    /// in which case some fields may already have been set.
     #[inline(always)]
     pub(super) fn decode<'a>(
         &mut self,
@@ -300,7 +304,7 @@ impl Layouts {
         self.decode_rest(bytes, length, (at, place), nodes, fields, sink)
     }
 
-    /// Goes on where [`read_short`] has stopped.
+    /// The slow path of decoding, which continues where [`read_short`] stopped.
     #[inline(never)]
     fn decode_rest<'a>(
         &mut self,
@@ -336,7 +340,7 @@ impl Layouts {
                 Read::Value(after) => (bytes.len() - after.len(), part.next),
                 Read::Other => (at, part.other),
                 Read::Unusual => {
-                    // The whole record is checked once, however many values need the scanner.
+                    // Validate the record's UTF-8 only once, however many values need the scanner.
                     let text = text
                         .get_or_insert_with(|| simdutf8::basic::from_utf8(&bytes[..length]).ok());
                     match text.and_then(|text| scan(text, start, part.then, nodes, fields, sink)) {
@@ -351,17 +355,17 @@ impl Layouts {
         false
     }
 
-    /// Call this when the fields are cleared: those that a layout has in common must be set anew.
+    /// Call this after clearing the fields, so that the next record sets the constant fields again.
     pub(super) fn note_clearing(&mut self) {
         self.last = None;
     }
 
-    /// For a row that decodes too few records to repay the learning.
+    /// Disables learning, for a row that decodes too few records to repay its cost.
     pub(super) fn disable_learning(&mut self) {
         self.pause_left = u32::MAX;
     }
 
-    /// The same layouts for a row that was cleared.
+    /// Returns these layouts for reuse by a row whose fields were cleared.
     pub(super) fn after_clearing(self) -> Layouts {
         Layouts { last: None, ..self }
     }
@@ -389,7 +393,7 @@ impl Layouts {
         self.recognised
     }
 
-    /// Says whether to learn the layout of a record that was not recognised.
+    /// Counts an unrecognised record, and returns true if its layout should be learned.
     pub(super) fn wants_notes(&mut self) -> bool {
         if self.pause_left > 0 {
             self.pause_left -= 1;
@@ -440,8 +444,9 @@ impl Layouts {
         }
     }
 
-    /// The part with these bytes after `parent`, which leads to `state`. It is added unless it is
-    /// there: as the last choice, since the most frequent layouts tend to be learned first.
+    /// Finds or adds the part for `between` and `then` after `parent`, and returns its index.
+    /// `state` is the parser state after `parent`. A new part becomes the last alternative, since
+    /// the most frequent layouts tend to be learned first.
     fn part_after(
         &mut self,
         mut parent: Option<usize>,
@@ -482,8 +487,7 @@ impl Layouts {
         added
     }
 
-    /// Makes room for new layouts. If the old ones were of little use, new ones are learned more
-    /// rarely.
+    /// Discards all layouts. If they matched few records, new ones are learned less often.
     fn forget(&mut self) {
         self.pause = match self.recognised < USEFUL_RECORDS * self.learned {
             true => (self.pause * 2).clamp(USEFUL_RECORDS, PAUSE_MAX),
@@ -500,9 +504,9 @@ impl Layouts {
     }
 }
 
-/// Reads parts for as long as their values are short scalars. Takes and returns a position in the
-/// bytes, and the part that may be there. Jobs spend most of their time in this loop. It leaves all
-/// else to its caller, so that its variables fit the processor's registers.
+/// Matches parts for as long as their values are short scalars. Takes and returns a byte offset and
+/// the index of the part to try there. Jobs spend most of their time in this loop, so it leaves all
+/// other cases to the caller, which keeps its variables in registers.
 #[inline(never)]
 fn read_short<'a>(
     parts: &[Part],
@@ -513,7 +517,7 @@ fn read_short<'a>(
 ) -> (usize, usize) {
     while let Some(part) = parts.get(place)
         && let Some(window) = bytes.get(at..).and_then(<[u8]>::first_chunk::<LOOKAHEAD_BYTES>)
-        // The mask changes nothing, but lets the compiler leave out checks of bounds.
+        // The mask does not change the length, but lets the compiler omit bounds checks.
         && let between = part.between.length & BETWEEN_BYTES_MAX
         && let Some((start, value)) = window.first_chunk().zip(window[between..].first_chunk())
     {
@@ -536,7 +540,7 @@ fn read_short<'a>(
     (at, place)
 }
 
-/// The fields that no value of the layout sets. `None` if one of them depends on the record.
+/// Returns the fields that no value of the layout sets. `None` if one depends on the record.
 fn constant_fields(
     notes: &Notes,
     nodes: &[Node],
@@ -561,11 +565,11 @@ fn constant_fields(
     constant.collect()
 }
 
-/// Up to [`BETWEEN_BYTES_MAX`] bytes, which are compared at once.
+/// The text between two values: up to [`BETWEEN_BYTES_MAX`] bytes, compared with SIMD.
 #[derive(Debug, PartialEq)]
 struct Between {
     halves: [i8x16; 2],
-    /// Has the bits of the bytes that count.
+    /// All ones for the first `length` bytes, which are compared, and zero for the rest.
     masks: [i8x16; 2],
     length: usize,
 }
@@ -593,7 +597,7 @@ fn halves(bytes: &[u8; 32]) -> [i8x16; 2] {
     wide::bytemuck::cast(*bytes)
 }
 
-/// Lets the scanner read the value at `start`. Returns the position after it.
+/// Reads the value at `start` with the scanner. Returns the offset after the value.
 #[cold]
 fn scan<'a>(
     text: &'a str,
@@ -615,7 +619,7 @@ fn scan<'a>(
     Some(end)
 }
 
-/// Reads a value through which paths lead.
+/// Reads a scalar for a node that has projected paths below it, and sets those paths too.
 #[inline(never)]
 fn read_above_paths<'a>(
     bytes: &'a [u8],

@@ -1,5 +1,5 @@
-//! Finds the times in the members of one name by searching the bytes of a batch of JSON records.
-//! The search is several times faster than decoding.
+//! Finds the times in a batch of JSON records by searching its bytes for a member's name. This is
+//! several times faster than decoding the records.
 
 use memchr::{memchr, memchr2, memmem};
 use streamgauge_common::timestamp::{TimeReading, TimestampReader};
@@ -20,7 +20,8 @@ pub struct MemberSearch {
 }
 
 impl MemberSearch {
-    /// `None` if a character of the name has an escape other than `\u00..`.
+    /// Creates a search for `name`. `None` unless it is printable ASCII without characters that
+    /// have an escape other than `\u00..`.
     pub fn new(name: &str) -> Option<MemberSearch> {
         let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"\\/".contains(&byte);
         (!name.is_empty() && name.bytes().all(is_plain)).then(|| MemberSearch {
@@ -29,7 +30,7 @@ impl MemberSearch {
         })
     }
 
-    /// False if these records may spell the name with an escape.
+    /// False if `bytes` may spell the name with an escape, which the search would miss.
     pub fn suits(&self, bytes: &[u8]) -> bool {
         !self.escape.find_iter(bytes).any(|at| {
             let digits = bytes
@@ -40,8 +41,8 @@ impl MemberSearch {
         })
     }
 
-    /// The member of one value, if the name occurs once, before any nested object. If the value is
-    /// well-formed, the decoder finds the same.
+    /// Returns the member's value in one record, if the name occurs exactly once, and before any
+    /// nested object. For a well-formed record, the decoder gives the same result.
     #[inline]
     pub fn find<'a>(&self, value: &'a [u8]) -> Option<Literal<'a>> {
         let members = value.strip_prefix(b"{")?;
@@ -54,8 +55,9 @@ impl MemberSearch {
     }
 }
 
-/// Passes the time of each member to `take`, in order and at any depth. Returns false if that does,
-/// or if the search may have missed a time. `reading` must read texts as usual.
+/// Passes the time in each member called `name` to `take`, in order and at any depth. Returns false
+/// if `take` does, or if the search may have missed a time. `reading.reads_texts_as_usual()` must
+/// be true.
 pub fn visit_member_times(
     bytes: &[u8],
     name: &str,
@@ -69,7 +71,7 @@ pub fn visit_member_times(
     search.quoted.find_iter(bytes).all(|at| {
         let rest = bytes.get(at + search.quoted.needle().len()..);
         let time = rest.and_then(literal_after).and_then(|it| match it {
-            // Without a format, the record's timestamp does not matter.
+            // Pass -1 as the record's timestamp, which only a custom time format would use.
             Literal::Whole(number) => reading.read(&Value::Int(number), -1).ok(),
             Literal::Text(text) => texts.read(text),
         });
@@ -77,10 +79,10 @@ pub fn visit_member_times(
     })
 }
 
-/// Reads what follows a member's name, if that is a short text or a whole number.
+/// Parses the value after a member's name, if it is a short string or a whole number.
 #[inline]
 fn literal_after(bytes: &[u8]) -> Option<Literal<'_>> {
-    /// Longer texts are rare, and longer numbers overflow.
+    /// Limits on a literal's length: longer texts are rare, and longer numbers overflow.
     const TEXT_BYTES_MAX: usize = 48;
     const DIGITS_MAX: usize = 19;
     let value = bytes

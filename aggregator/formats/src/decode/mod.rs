@@ -64,7 +64,7 @@ pub use search::{Locator, text_at};
 
 pub use streamgauge_common::column::PathStep;
 
-/// The position of the whole value in a projection's tree.
+/// The index of the root node, which stands for the whole value, in a projection's tree.
 const ROOT: usize = 0;
 /// The name by which expressions read a value that has no named parts.
 const PLAIN_FIELD: &str = "value";
@@ -72,10 +72,11 @@ const PLAIN_FIELD: &str = "value";
 /// The deepest nesting that is accepted in a record.
 pub const JSON_DEPTH_MAX: usize = 128;
 
-/// The kind of [`Field::NoContainer`] for which `json_value` is the remedy.
+/// The [`Field::NoContainer`] kind for a path into a text that holds JSON, which needs
+/// `json_value`.
 pub(crate) const JSON_TEXT: &str = Fault::JsonText.text();
 
-/// Ends the example of a value that has become NULL for this reason.
+/// The end of the example message for a NaN or an infinity that was replaced by NULL.
 pub const NOT_FINITE: &str = "is NaN or infinite";
 
 /// A path in SQL notation, for messages: `customer.addresses[1].city`.
@@ -95,7 +96,7 @@ pub fn path_text(path: &[PathStep]) -> String {
     text
 }
 
-/// A record as the decoder gets it. Everything is borrowed from the batch.
+/// A record to decode. Its key and value are borrowed from the batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RecordInput<'a> {
     pub partition: i32,
@@ -125,16 +126,16 @@ pub enum Field<'a> {
     Value(Value<'a>),
     Object,
     Array,
-    /// An object or an array as valid JSON: see [`Projection::keep_json`]. A second variant with a
-    /// [`Value`] would make all fields larger.
+    /// An object or an array as valid JSON text; see [`Projection::keep_json`]. It holds no
+    /// [`Value`], because a second variant with one would enlarge `Field`.
     Nested(Cow<'a, str>),
-    /// The path leads through a value of this kind, in which its next step means nothing.
+    /// The path leads through a value of this kind, to which its next step cannot be applied.
     NoContainer(&'static str),
     /// A number that needs more than 38 digits, as text. Binary formats leave the text empty.
     /// The JSON scanner also puts NaN and the infinities here, which the decoder then makes NULL.
     NumberOutOfRange(&'a str),
-    /// A timestamp in milliseconds, in place of its text. Only a slot that nothing but the event
-    /// time reads has this: see [`Projection::note_time`].
+    /// A timestamp in milliseconds instead of as text. Used only for a slot that is read as the
+    /// event time and by no other expression; see [`Projection::note_time`].
     Instant(i64),
 }
 
@@ -147,7 +148,7 @@ impl<'a> Field<'a> {
         !matches!(self, Field::Value(Value::Null) | Field::NoContainer(_))
     }
 
-    /// `None` if the text is no number.
+    /// Parses a number. `None` if the text is not one.
     fn number(text: &'a str) -> Option<Field<'a>> {
         if let Ok(whole) = text.parse() {
             return Some(Field::Value(Value::Int(whole)));
@@ -186,7 +187,8 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Like [`Field::write_json`]. `is_read` asks for the value that expressions see.
+    /// Like [`Field::write_json`], but with `is_read`, NaN and infinities are null, as in
+    /// expressions.
     fn write_decoded(&self, is_read: bool, out: &mut String) -> Option<()> {
         match is_read && self.is_non_finite() {
             true => Field::Value(Value::Null).write_json(out),
@@ -194,7 +196,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// `None` unless the field has a value.
+    /// Appends the field to `out` as JSON. `None` if the field holds no value to write.
     fn write_json(&self, out: &mut String) -> Option<()> {
         match self {
             Field::Value(value) => value.write_json(out),
@@ -216,40 +218,44 @@ impl<'a> Field<'a> {
 pub struct Row<'a> {
     pub fields: Vec<Field<'a>>,
     pub record: RecordInput<'a>,
-    /// The number of the row among those of its record, from 0.
+    /// The index of this row among the rows of its record.
     pub element: usize,
     /// The topic from which the records come.
     pub topic: String,
     /// The record's headers. They may stay empty unless [`Projection::reads_headers`] is true.
     pub headers: Vec<(&'a str, Option<&'a [u8]>)>,
-    /// True for rows that are computed from aggregates. A record with a value that cannot be
-    /// computed is bad, but a result has no dead-letter topic.
+    /// True if evaluation errors yield NULL. Set for rows computed from aggregates, which have no
+    /// dead-letter topic. In a source record, such an error makes the record bad.
     pub errors_are_null: bool,
-    /// The number of values that became NULL that way, and the first reason.
+    /// The number of values that `errors_are_null` has made NULL, and the first reason.
     failures: Nulls,
-    /// The values that TRY_CAST or a function that parses times has made NULL.
+    /// Counts the values that TRY_CAST or a time parsing function has made NULL.
     pub unconverted: Nulls,
-    /// The bad values among those that aggregates have left out. Their results are incomplete.
+    /// The number of bad values that aggregates have skipped, which makes their results incomplete.
     pub left_out: Counter,
-    /// The quantiles and fractions that depend on observations above a histogram's last bound.
+    /// Counts the quantiles and fractions that depend on observations above a histogram's last
+    /// bound.
     pub estimates: Counter,
-    /// The event times that are ambiguous, since the clocks show them twice.
+    /// Counts the event times that are ambiguous, because their local time occurs twice.
     pub repeated_times: Counter,
     /// The slots whose numbers have leading zeros in CSV.
     padded_slots: Vec<usize>,
     /// `from.bad_values: null`: a value of the wrong type is NULL, and the record still counts.
     pub bad_values_are_null: bool,
-    /// The number of values that became NULL that way since the caller last took it.
+    /// The number of values that `bad_values_are_null` has made NULL since the count was last
+    /// taken.
     pub bad_values: Counter,
-    /// The bytes of computed texts that the expression being evaluated holds.
+    /// The size in bytes of the computed texts that the current expression holds.
     pub held_bytes: Counter,
     /// The record's key as `key_format` reads it; `None` without that setting.
     pub key: Option<Value<'static>>,
-    /// True if the JSON that was decoded last is not valid as it is. See [`repaired`].
+    /// True if the last decoded JSON had syntax faults that the scanner tolerates. See
+    /// [`repaired`].
     pub has_faults: bool,
-    /// The JSON of a result in Avro, for alert rules.
+    /// The value converted to JSON, if it is a job result in Avro. Alert rules read it.
     pub value_as_json: Option<String>,
-    /// The records of the batch, if known. A value is decoded faster if bytes follow it.
+    /// The bytes of the whole batch, or empty. Decoding is faster if it can read past a value's
+    /// end.
     pub batch: &'a [u8],
     layouts: Layouts,
     readers: decoder::Readers,
@@ -285,7 +291,7 @@ impl Nulls {
     }
 }
 
-/// A count that expressions raise through a shared row. Unlike a `Cell`, it keeps rows `Sync`.
+/// A counter that expressions increment through `&Row`. Unlike a `Cell`, it keeps rows `Sync`.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -320,7 +326,7 @@ impl<'a> Row<'a> {
         Row::default()
     }
 
-    /// True if expressions have noted anything that is yet to be reported.
+    /// True if expressions have counted bad values or estimates that are not yet reported.
     #[inline]
     pub fn has_bad_values(&self) -> bool {
         let nulls = [&self.failures.count, &self.unconverted.count];
@@ -328,11 +334,10 @@ impl<'a> Row<'a> {
         nulls.into_iter().chain(others).any(|it| it.get() > 0)
     }
 
-    /// An empty row for other records, which may live shorter or longer. It keeps the memory and
-    /// the layouts of this one.
+    /// Returns an empty row with a new lifetime, which reuses this row's allocations and layouts.
     pub fn reuse<'b>(mut self) -> Row<'b> {
         self.headers.clear();
-        // Both are collected in the same memory, since the types differ in their lifetimes only.
+        // `collect` reuses the allocations of both vectors, since only their lifetimes change.
         let fields = self.fields.into_iter().map(|_| Field::Value(Value::Null));
         Row {
             fields: fields.collect(),
@@ -359,7 +364,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Takes what the decoder does not get of the next record.
+    /// Sets the topic and the headers for the next record, since the decoder does not receive them.
     #[inline]
     pub fn begin(
         &mut self,
@@ -413,7 +418,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Counts a bad value that its aggregate leaves out, while the rest of the record counts.
+    /// Counts a bad value that an aggregate skips. The rest of the record is still processed.
     #[cold]
     pub fn leave_out(&self, reason: &dyn std::fmt::Display) {
         self.unconverted.add(1, reason);
@@ -428,7 +433,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Counts a value that cannot be computed if it is to be NULL. Returns false if it is an error.
+    /// Counts an evaluation error and returns true if this row turns such errors into NULL.
     #[cold]
     pub fn tolerate(&self, reason: &dyn std::fmt::Display) -> bool {
         if self.errors_are_null {
@@ -437,21 +442,21 @@ impl<'a> Row<'a> {
         self.errors_are_null || self.tolerate_bad_value()
     }
 
-    /// The values that [`Row::errors_are_null`] has made NULL since the last call: their number,
-    /// and the reason for the first.
+    /// Takes the count of the values that [`Row::errors_are_null`] has made NULL, and the first
+    /// reason.
     #[inline(always)]
     pub fn take_failures(&self) -> Option<(u64, String)> {
         self.failures.take()
     }
 
-    /// Clears the counts of bad and odd values, and returns true if there were any.
+    /// Resets the counts of bad values and ambiguous times. Returns true if there were any.
     #[inline]
     pub fn take_counts(&self) -> bool {
         self.left_out.take();
         self.bad_values.take() + self.repeated_times.take() + self.unconverted.count.take() > 0
     }
 
-    /// Moves the counts of a row that was computed from this one here.
+    /// Moves the bad value counts of `other`, a row that was computed from this one, into this row.
     #[inline]
     pub fn add_counts(&self, other: &Row<'_>) {
         self.bad_values
@@ -461,7 +466,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Counts a value of the wrong type if it is to be NULL. Returns false if it is an error.
+    /// Counts a value of the wrong type and returns true if this row turns such values into NULL.
     #[cold]
     pub fn tolerate_bad_value(&self) -> bool {
         if self.bad_values_are_null {
@@ -504,13 +509,13 @@ pub enum DecodeError {
     InvalidSchema,
     #[error("{}", self.kind())]
     NotOfSchema,
-    /// A header line, a comment or a blank line. It is skipped, and is no dead letter.
+    /// A header line, a comment or a blank line. It is skipped without a dead letter.
     #[error("{}", self.kind())]
     NoData,
     /// The value is not of the declared format, for this reason.
     #[error("{0}")]
     Unfit(&'static str),
-    /// A field cannot be read as its declared type. The reason has no data of the record.
+    /// A field cannot be read as its declared type. The message contains no data from the record.
     #[error("{0}")]
     NotOfType(Box<str>),
 }
@@ -542,28 +547,28 @@ pub struct Projection {
     nodes: Vec<Node>,
     pub paths: Vec<Vec<PathStep>>,
     reads_headers: bool,
-    /// True while the arguments of an aggregate that leaves bad values out are compiled.
+    /// True while compiling the arguments of an aggregate that skips bad values.
     pub is_in_aggregate: bool,
-    /// The slots with [`Projection::keep_json`].
+    /// The slots for which [`Projection::keep_json`] was called.
     kept_json: Vec<usize>,
-    /// Says what the names in expressions mean.
+    /// Resolves the names in expressions.
     pub naming: Naming,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Node {
     fields: Vec<(Box<str>, usize)>,
-    /// The nodes further below, each by the key with dots that leads there. Shorter keys are first.
+    /// Deeper descendants, each with the dotted key that leads to it. Shorter keys come first.
     dotted: Vec<(Box<str>, usize)>,
     elements: Vec<(u32, usize)>,
     slot: Option<usize>,
     /// Slots strictly below this node.
     below: Vec<usize>,
-    /// True if the slot was asked for more than once.
+    /// True if the slot was requested more than once.
     is_shared: bool,
     /// True if a value that is not of its declared type makes the record unreadable.
     is_required: bool,
-    /// See [`Projection::note_time`].
+    /// True if the slot is read only as the event time; see [`Projection::note_time`].
     is_only_time: bool,
     /// See [`Projection::note_time_settings`].
     has_time_settings: bool,
@@ -594,7 +599,7 @@ impl Projection {
         self.scan(record.value, row)
     }
 
-    /// Decodes a value of no known layout.
+    /// Decodes a value that matches no known layout with the scanner, and may learn its layout.
     fn scan<'a>(&self, value: Option<&'a [u8]>, row: &mut Row<'a>) -> Result<(), DecodeError> {
         row.layouts.note_clearing();
         row.fields.clear();

@@ -1,4 +1,4 @@
-//! The meaning of a name that begins with the name of an input or of a pattern's step.
+//! The context for resolving names in expressions, which an input or a pattern step may qualify.
 //!
 //! In a flow, expressions are evaluated long after the records were read. So
 //! everything that they take from a record, its key and headers too, becomes a [`FlowColumn`].
@@ -19,34 +19,34 @@ pub use streamgauge_common::column::{FlowColumn, Metadata, Origin};
 
 /// The name that stands for `PROCTIME()` in any expression.
 pub const PROCTIME: &str = "$proctime";
-/// The spelling of its value, and of any column with the timestamp of a record.
+/// The expression text of `PROCTIME()`, and of any column that holds a record's timestamp.
 pub const RECORD_TIME: &str = "to_timestamp_ltz(_timestamp, 3)";
-/// Precedes the key in the expression of a metadata column that is an error once it is used.
+/// Prefixes the key in the expression of an unsupported metadata column, which fails when used.
 pub const UNREADABLE_METADATA: &str = "$metadata ";
 
-/// The window of a row in a join with `same window`. These names hide no field of a record.
+/// The window columns of a join with `same window`. The `$` keeps them from shadowing fields.
 pub const JOIN_WINDOW_COLUMNS: [&str; 3] = ["$window_start", "$window_end", "$window_time"];
 
-/// See the top of this file. By default, all names are fields of one record.
+/// The context for resolving names in expressions. By default, all are fields of one record.
 #[derive(Clone, Debug, Default)]
 pub struct Naming {
     pub compilation: Compilation,
-    /// `from` first.
+    /// The inputs that names may refer to, starting with the one in `from`.
     pub inputs: Vec<InputName>,
-    /// False if a name without an input is a field of the first one.
+    /// True if a name must be qualified by its input. Otherwise it defaults to the first input.
     pub needs_input: bool,
     /// True if joined records have `window_start` and `window_end`.
     pub has_window: bool,
-    /// The columns so far, by slot. `None` unless the job is a flow.
+    /// The columns compiled so far, indexed by slot. `None` unless the job is a flow.
     pub columns: Option<Vec<FlowColumn>>,
-    /// The slots of the columns into which functions look. The inputs must keep their JSON.
+    /// The slots whose objects or arrays are read by functions, so the inputs must keep their JSON.
     pub nested: BTreeSet<usize>,
     pub time_fields: Vec<TimeField>,
     /// The timestamps that a subquery has computed in a time zone, each with that zone.
     pub zones: Vec<(FlowColumn, String)>,
-    /// The groups and aggregates that have the values of a time field, by name.
+    /// The group keys and aggregates whose values come from a time field, by name.
     pub time_results: Vec<(String, TimeField)>,
-    /// True if a computed column is taken for a column, and its expression is not compiled.
+    /// True if computed columns are treated as plain columns, without compiling their expressions.
     pub keeps_computed: bool,
     /// True if keys and stored rows have the encodings of the legacy planner.
     pub has_legacy_planner: bool,
@@ -54,19 +54,19 @@ pub struct Naming {
     pub has_infinities: bool,
     /// True if `_key.id` names a field of the record's key, also without a `key_format`.
     pub has_key_fields: bool,
-    /// True if the rows come from a union, so that a column may have the spellings of two sources.
+    /// True if the rows come from a union, so two sources may write a column's values differently.
     pub has_union: bool,
-    /// True if the records are upserts, so that a key names a row and no series of rows.
+    /// True if the records are upserts, so that a key identifies one row rather than a series.
     pub has_row_keys: bool,
-    /// True if only the types of expressions are wanted, so that no regular expression is compiled.
+    /// True if expressions are compiled only for their types, which skips compiling regexes.
     pub is_for_types: bool,
     /// The computed columns whose expressions are being compiled, each with its input.
     pub expanding: Vec<(usize, String)>,
     /// The steps of a pattern, while its expressions are compiled.
     pub steps: Vec<String>,
-    /// The inputs that were named since this was last cleared.
+    /// The inputs that expressions have referenced since this set was last cleared.
     pub used_inputs: BTreeSet<usize>,
-    /// The same for steps. `None` stands for a name without a step.
+    /// Like `used_inputs`, for pattern steps. `None` stands for a name without a step.
     pub used_steps: BTreeSet<Option<usize>>,
 }
 
@@ -77,24 +77,24 @@ pub struct InputName {
     pub schema: Schema,
 }
 
-/// What is known of the columns of an input. By default, any name may be one.
+/// The known columns of an input. The default schema is open: any name may be a column.
 #[derive(Clone, Debug, Default)]
 pub struct Schema {
     pub columns: Vec<String>,
-    /// True if it has no other columns.
+    /// True if the input has no columns other than `columns`.
     pub is_closed: bool,
-    /// True if they are groups and aggregates.
+    /// True if the columns are the group keys and aggregates of an aggregation.
     pub is_aggregated: bool,
-    /// True if its other columns are found only after the input's name.
+    /// True if names that are not in `columns` must be qualified with the input's name.
     pub needs_name: bool,
-    /// True if its windows are the [`JOIN_WINDOW_COLUMNS`].
+    /// True if the input's window is in the [`JOIN_WINDOW_COLUMNS`].
     pub has_join_window: bool,
-    /// The columns of a table that are expressions over its records, with those expressions.
+    /// The name and the expression of each computed column of a table.
     pub computed: Vec<(String, Computed)>,
     /// The types of the columns, as far as they are known.
     pub types: Vec<(String, DeclaredType)>,
-    /// True if the rows come from no declared table. `types` then has only the computed times,
-    /// and the texts that the query has cast to STRING.
+    /// True if the rows do not come from a declared table. `types` then has only the computed
+    /// times, and the texts that the query has cast to STRING.
     pub has_only_times: bool,
 }
 
@@ -102,11 +102,12 @@ pub struct Schema {
 #[derive(Clone)]
 pub struct Computed {
     pub text: String,
-    /// A syntax error is reported only if the query uses the column.
+    /// The parsed expression, or a syntax error, which is reported only if the query uses the
+    /// column.
     pub tree: Result<Arc<Expr>, String>,
 }
 
-/// Leaves out the tree, whose places are no part of a column's meaning.
+/// Omits the syntax tree, whose source positions do not affect a column's meaning.
 impl fmt::Debug for Computed {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.text, out)
@@ -149,7 +150,7 @@ pub struct TimeField {
     pub input: usize,
     pub path: Vec<PathStep>,
     pub reading: Arc<TimeReading>,
-    /// Reads literals, which have the field's zone but not its format.
+    /// Parses time literals, using the field's time zone but not its format.
     pub of_literals: Arc<TimeReading>,
 }
 
@@ -160,13 +161,13 @@ impl PartialEq for TimeField {
 }
 
 impl TimeField {
-    /// The milliseconds since the epoch that a value of the field means. `sent_ms` is the record's
-    /// Kafka timestamp.
+    /// Converts a value of the field to epoch milliseconds. `sent_ms` is the record's Kafka
+    /// timestamp.
     pub fn read(&self, value: &Value<'_>, sent_ms: i64) -> Option<i64> {
         self.reading.read(value, sent_ms).ok()
     }
 
-    /// The same for a literal with which the field is compared.
+    /// Converts a literal that is compared with the field to epoch milliseconds.
     pub fn read_literal(&self, text: &str) -> Option<i64> {
         self.of_literals.read(&Value::String(text.into()), -1).ok()
     }

@@ -1,6 +1,7 @@
-//! The format `otlp`: each span, data point or log record of an export request is a row, with the
-//! JSON and the key that the broker's OTLP routes store. A value that is such a row stays one, so a
-//! declaration reads the records of the routes and of the Collector's Kafka exporter alike.
+//! The format `otlp`: each span, data point or log record of an export request becomes a row, with
+//! the same JSON and key that the broker's OTLP routes store. A value that already is such a row is
+//! left as it is, so one declaration can read records from those routes and from the Collector's
+//! Kafka exporter.
 
 use streamgauge_common::fault::Fault;
 use streamgauge_ingest::Error;
@@ -23,7 +24,8 @@ pub fn rows(value: &[u8], timestamp: i64, bytes_max: usize) -> (Split<'static>, 
         }
         Some(Err(_)) => unread(Fault::NotOtlp),
         Some(Ok(mut flat)) => {
-            // The cause is no JSON. So the record is unreadable, and its dead letter says why.
+            // Add the cause of a rejection as a last row. It is not JSON, so the record becomes
+            // unreadable, and its dead letter shows the cause.
             let cause = flat.rejected.map(|it| it.cause.to_string().into_bytes());
             flat.values.extend(cause);
             let mut values = Values::default();
@@ -44,7 +46,8 @@ pub(super) fn first_row(value: &[u8], timestamp: i64, bytes_max: usize) -> Optio
     String::from_utf8(rows.next()?).ok()
 }
 
-/// Messages of other protobuf schemas can nest in the same way, but hardly have the same times.
+/// True if `value` looks like an OTLP export request. In Protobuf, every item must also have a
+/// time, because messages of other schemas can nest in the same way.
 pub fn is_request(value: &[u8]) -> bool {
     let flat = flatten(value, 0, super::rows::BYTES_MAX).and_then(Result::ok);
     flat.is_some_and(|it| !it.values.is_empty() && (it.has_times || value.starts_with(b"{")))

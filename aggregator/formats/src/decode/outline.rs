@@ -1,4 +1,4 @@
-//! The members and elements of a JSON value on several levels, found in one scan.
+//! An index of the nested members and elements of a JSON value, built in one scan.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use super::json_text::{Source, compact, unescape};
 
 pub struct Outline<'t> {
     text: &'t str,
-    /// In the order of the text. The first is the whole value.
+    /// The values in text order. The first entry is the whole value.
     entries: Vec<Entry>,
     /// False if the text has any of the faults that the scanner tolerates.
     pub is_valid: bool,
@@ -16,10 +16,10 @@ pub struct Outline<'t> {
 }
 
 pub struct Entry {
-    /// The bytes between the quotes; empty for an element.
+    /// The byte range of the member's name, without its quotes. Empty for an array element.
     pub name: Range<usize>,
     pub value: Range<usize>,
-    /// The position of the first entry that is no part of this value.
+    /// The index of the first entry after this value and its descendants.
     pub end: usize,
 }
 
@@ -31,7 +31,7 @@ pub struct Part<'o, 't> {
 }
 
 impl<'t> Outline<'t> {
-    /// `None` if the text is malformed.
+    /// Indexes `text` down to a depth of `levels`. `None` if the text is malformed.
     pub fn of(text: &'t str, levels: usize) -> Option<Outline<'t>> {
         let mut scanner = Scanner::skipping(Source::of_text(text));
         let mut entries = Vec::with_capacity(24);
@@ -46,7 +46,7 @@ impl<'t> Outline<'t> {
         })
     }
 
-    /// The outline of a text without blanks and faults. If that is another text, `copy` holds it.
+    /// Like `of`, but first compacts a text that has white space, escapes or faults into `copy`.
     pub fn of_compact(text: &'t str, levels: usize, copy: &'t mut String) -> Option<Outline<'t>> {
         if let Some(outline) = Outline::of(text, levels).filter(|it| it.is_compact) {
             return Some(outline);
@@ -64,7 +64,7 @@ impl<'t> Outline<'t> {
 }
 
 impl<'o, 't> Part<'o, 't> {
-    /// The name as it stands between its quotes.
+    /// The member's name without its quotes, still escaped.
     #[inline]
     pub fn name(self) -> &'t str {
         (self.outline.text.get(self.entry().name.clone())).unwrap_or_default()
@@ -83,7 +83,7 @@ impl<'o, 't> Part<'o, 't> {
         (self.outline.text.get(self.entry().value.clone())).unwrap_or_default()
     }
 
-    /// A value on the last level has none.
+    /// The members or elements of this value. Empty on the deepest level of the outline.
     #[inline]
     pub fn children(self) -> impl Iterator<Item = Part<'o, 't>> + Clone {
         let (outline, end) = (self.outline, self.entry().end);

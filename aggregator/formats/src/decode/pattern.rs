@@ -21,7 +21,7 @@ pub struct Reader {
     /// `None` if the pattern is invalid. The parser refuses such a declaration.
     regex: Option<Arc<Regex>>,
     framing: Option<Framing>,
-    /// Each with its number in the pattern.
+    /// The named groups, each with its capture index in the pattern.
     groups: Vec<(Column, Option<usize>)>,
 }
 
@@ -45,8 +45,9 @@ impl Reader {
         self.groups.iter().map(|(group, _)| &*group.name).collect()
     }
 
-    /// Returns the number of bad values, and the reason for one. They are errors unless
-    /// `bad_values_are_null`, or only aggregates read them.
+    /// Decodes a line into `slots`. Returns the number of bad values, and the reason for one of
+    /// them. A bad value is an error unless `bad_values_are_null` is set, or only aggregates read
+    /// it.
     pub fn read<'a>(
         &self,
         value: &'a [u8],
@@ -79,7 +80,8 @@ impl Reader {
         Ok((bad_values, why))
     }
 
-    /// A value that is not of its group's type is a text here.
+    /// Converts a line to a JSON object. A value that is not of its group's type is written as
+    /// text.
     pub fn to_json(&self, value: &[u8]) -> Result<String, DecodeError> {
         let mut json = String::from("{");
         self.visit(&self.line(value)?, self.groups.iter(), |group, text| {
@@ -102,7 +104,8 @@ impl Reader {
         }
     }
 
-    /// Passes on the text of each of these groups, if it takes part in the match.
+    /// Matches `line`, and calls `take` with the text of each of `groups`, or `None` if it has
+    /// none.
     fn visit<'g, 't>(
         &self,
         line: &'t str,
@@ -110,7 +113,7 @@ impl Reader {
         mut take: impl FnMut(&Column, Option<&'t str>) -> Result<(), &'static str>,
     ) -> Result<(), DecodeError> {
         let search = |line| self.regex.as_ref()?.captures_at(line, 0);
-        // Blanks at the end are invisible, and would defeat `$`.
+        // Retry without trailing white space, which is invisible but keeps `$` from matching.
         let trimmed = Some(line.trim_ascii_end()).filter(|it| it.len() < line.len());
         let Some(found) = search(line).or_else(|| search(trimmed?)) else {
             return Err(match line.starts_with('#') && !line.contains('\n') {
@@ -125,7 +128,7 @@ impl Reader {
     }
 }
 
-/// `None` if the text is not of the group's type.
+/// Converts a group's text to the group's type. `None` if the text is not of that type.
 fn field<'t>(group: &Column, text: Option<&'t str>) -> Option<Field<'t>> {
     match (text, group.kind) {
         (None, _) => Some(Field::Value(Value::Null)),
@@ -134,8 +137,9 @@ fn field<'t>(group: &Column, text: Option<&'t str>) -> Option<Field<'t>> {
     }
 }
 
-/// The budget of a declaration pays for a pattern once. So all decoders share it, however many
-/// topics and readers a job has. An entry lasts no longer than the next call after its last use.
+/// Returns the compiled pattern from a global cache. A declaration's budget is charged only once
+/// per pattern, so all decoders share it, however many topics and readers a job has. Unused entries
+/// are removed when the next pattern is compiled.
 fn shared(pattern: &str) -> Option<Arc<Regex>> {
     static IN_USE: Mutex<BTreeMap<String, Weak<Regex>>> = Mutex::new(BTreeMap::new());
     let in_use = || IN_USE.lock().unwrap_or_else(PoisonError::into_inner);

@@ -7,7 +7,7 @@ use streamgauge_common::value::Value;
 use super::naming::Naming;
 use super::{DecodeError, Field, JSON_TEXT, Node, PathStep, Projection, ROOT, Row, text_at};
 
-/// The most names of a path that one key with dots can join.
+/// The most path segments that one dotted key can span.
 const DOTTED_NAMES_MAX: usize = 16;
 
 impl Node {
@@ -16,14 +16,15 @@ impl Node {
         self.members(name).next()
     }
 
-    /// The nodes that a key leads to. There are several if a key with dots is read both as a path
-    /// and in quotes.
+    /// The nodes that the key `name` leads to. There are several if the job reads a dotted key both
+    /// as a path and as a quoted name.
     pub(super) fn members(&self, name: &str) -> impl Iterator<Item = usize> {
         let found = self.names().filter(move |(key, _)| *key == name);
         found.map(|(_, node)| node)
     }
 
-    /// All keys that lead to a node, in the order of preference.
+    /// Each key with the node that it leads to, in order of preference: plain keys, then dotted
+    /// ones.
     pub(super) fn names(&self) -> impl Iterator<Item = (&str, usize)> {
         let all = self.fields.iter().chain(&self.dotted);
         all.map(|(key, node)| (&**key, *node))
@@ -34,7 +35,8 @@ impl Node {
         self.slot.into_iter().chain(self.below.iter().copied())
     }
 
-    /// Sets what paths to and through this node find in a record that has a scalar here.
+    /// Stores a scalar in this node's slot. The slots below it become NULL, or `NoContainer` if the
+    /// scalar is a text that holds JSON.
     pub(super) fn store_scalar<'a>(&self, fields: &mut [Field<'a>], field: Field<'a>) {
         let holds_json = !self.below.is_empty() && field.holds_json();
         for slot in &self.below {
@@ -80,12 +82,12 @@ impl Projection {
         })
     }
 
-    /// By slot.
+    /// The projected paths, indexed by slot.
     pub fn paths(&self) -> &[Vec<PathStep>] {
         &self.paths
     }
 
-    /// True if a path begins with this member of the value.
+    /// True if a projected path begins with the top-level member `name`.
     pub fn reads_member(&self, name: &str) -> bool {
         self.nodes[ROOT].member(name).is_some()
     }
@@ -138,8 +140,8 @@ impl Projection {
         slot
     }
 
-    /// Lets the ancestors of a new node find it by keys with dots. `trail` has the node before each
-    /// step of the path.
+    /// Registers a new node with its ancestors under dotted keys. `trail` holds the parent node for
+    /// each step of `path`.
     fn add_dotted_keys(&mut self, path: &[PathStep], trail: &[usize], node: usize) {
         let mut key = String::new();
         let steps = path.iter().zip(trail).rev().take(DOTTED_NAMES_MAX);
@@ -156,8 +158,9 @@ impl Projection {
         }
     }
 
-    /// Makes an object or an array in this slot a [`Field::Nested`], for functions that look
-    /// inside. Shared columns have no content, so they leave such records undecided.
+    /// Decodes an object or an array in this slot as a [`Field::Nested`], for functions that read
+    /// its content. Shared columns do not store that content, so they mark such records as
+    /// undecided.
     pub fn keep_json(&mut self, slot: usize) {
         if let Some(node) = self.nodes.iter_mut().find(|node| node.slot == Some(slot)) {
             node.keeps_json = true;
@@ -180,7 +183,7 @@ impl Projection {
         let slots: Vec<usize> = self.kept_json.iter().copied().filter(is_nested).collect();
         let json = json()?;
         for slot in slots {
-            // Protobuf leaves out empty lists and maps.
+            // Default to an empty value, since Protobuf omits empty lists and maps.
             let empty = match row.field(slot) {
                 Field::Array => "[]",
                 _ => "{}",
@@ -191,7 +194,7 @@ impl Projection {
         Ok(())
     }
 
-    /// The first name of a path that a format with these keys cannot serve.
+    /// The top-level name of the first projected path that none of a format's `keys` provides.
     pub(super) fn unknown_field(&self, keys: &[&str]) -> Option<&str> {
         let root = &self.nodes[ROOT];
         let served = keys.iter().flat_map(|key| root.members(key));
@@ -203,8 +206,8 @@ impl Projection {
         })
     }
 
-    /// Notes that the event time is the field in this slot. Unless another expression reads it too,
-    /// a binary timestamp then need not be written as text and read back.
+    /// Marks this slot as the event time. If no other expression reads it, a binary timestamp is
+    /// used directly, without being formatted as text and parsed again.
     pub fn note_time(&mut self, slot: usize) {
         if let Some(node) = self.nodes.iter_mut().find(|node| node.slot == Some(slot)) {
             node.is_only_time = !node.is_shared;

@@ -1,4 +1,4 @@
-//! What becomes of a source record when a job reads it.
+//! The possible outcomes when a job reads a source record.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use std::ops::Range;
 pub enum Split<'a> {
     /// The record is one row.
     Whole,
-    /// The values of the rows. An empty list has none.
+    /// The values of the record's rows. There are none if its list is empty.
     Rows(Values<'a>),
     /// The record gives no rows, for this reason.
     Unread(Reading),
@@ -26,7 +26,7 @@ impl Values<'_> {
         self.places.iter().map(|it| &self.bytes[it.clone()])
     }
 
-    /// Adds the row that `write` appends.
+    /// Adds a row, whose bytes `write` appends to the buffer.
     pub fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let bytes = self.bytes.to_mut();
         let start = bytes.len();
@@ -40,8 +40,8 @@ impl Values<'_> {
 pub enum Reading {
     /// The record counts towards its window.
     Row { event_time: i64 },
-    /// The record is an event of a flow. In place of the group there is the event's payload, after
-    /// `key_bytes` that choose its internal partition.
+    /// The record is an event of a flow. The buffer for the group key instead holds `key_bytes`
+    /// bytes that choose the internal partition, followed by the event's payload.
     Event { event_time: i64, key_bytes: usize },
     /// The job's filter excludes the record, but its event time still moves the watermark.
     Filtered { event_time: i64 },
@@ -50,12 +50,13 @@ pub enum Reading {
     /// The record cannot be read. There are only a few different reasons, and each is counted
     /// separately.
     Bad { reason: Cow<'static, str> },
-    /// The record is to be read again once the runtime has asked the registry for this schema.
+    /// The record must be read again after the runtime has fetched this schema from the registry.
     NeedsSchema { id: i32 },
 }
 
 impl Reading {
-    /// A record that `where` leaves out. It needs no event time.
+    /// The outcome for a record that `where` excludes: `Filtered`, or `Skipped` without an event
+    /// time.
     pub fn left_out(event_time: Option<i64>) -> Reading {
         event_time.map_or(Reading::Skipped, |event_time| Reading::Filtered {
             event_time,

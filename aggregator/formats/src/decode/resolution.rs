@@ -11,7 +11,7 @@ use crate::decode::naming::{
 use crate::decode::{PathStep, Projection, path_text};
 
 impl Naming {
-    /// For the records of one topic, which may have a name.
+    /// Creates the naming for the records of one topic, with an optional alias.
     pub fn of_one(alias: Option<&str>) -> Naming {
         let input = alias.map(|name| InputName {
             name: name.to_owned(),
@@ -24,7 +24,7 @@ impl Naming {
         }
     }
 
-    /// For the records of a table that a script declares.
+    /// Creates the naming for the records of a table that a script declares.
     pub fn of_table(alias: Option<&str>, schema: &Schema) -> Naming {
         let is_declared = schema.is_closed || !schema.types.is_empty();
         let mut naming = Naming::of_one(alias.or(is_declared.then_some("")));
@@ -34,7 +34,7 @@ impl Naming {
         naming
     }
 
-    /// For the rows of a relation.
+    /// Creates the naming for the rows of a relation with these inputs.
     pub fn of_scope(inputs: Vec<InputName>) -> Naming {
         let is_open = |input: &&InputName| !input.schema.is_closed && !input.schema.needs_name;
         Naming {
@@ -46,10 +46,10 @@ impl Naming {
         }
     }
 
-    /// True if expressions are compiled as the legacy planner typed them: without conversions, and
-    /// without the types of most calls. Every planner finds the columns of an expression this way,
-    /// and the legacy planner also the types between its operators. Both decide the layout of
-    /// stored state, and no such expression is evaluated.
+    /// True if expressions are typed as by the legacy planner: without conversions, and without the
+    /// types of most calls. Every planner uses this mode to find the columns of an expression, and
+    /// the legacy planner also to find the types between its operators. Both determine the layout
+    /// of stored state. Such expressions are never evaluated.
     pub fn is_untyped(&self) -> bool {
         self.is_for_types && self.has_legacy_planner
     }
@@ -62,7 +62,7 @@ impl Naming {
         })
     }
 
-    /// Finds the column that has this name.
+    /// Resolves a name, which a step or an input may qualify, to its column.
     pub fn look_up(&self, name: &ColumnName) -> Result<ColumnId, String> {
         let (step, path) = qualifier(self.steps.iter(), &name.path);
         let (input, path) = match self.hides_table(name, path) {
@@ -76,7 +76,7 @@ impl Naming {
         Ok(ColumnId { column, step })
     }
 
-    /// True if the path begins with a field that has the name of an input.
+    /// True if the path begins with a field that shadows an input of the same name.
     pub(crate) fn hides_table(&self, name: &ColumnName, path: &[PathStep]) -> bool {
         let table = || qualifier(self.inputs.iter().map(|input| &input.name), path).0;
         name.binding.is_field && table().is_some_and(|input| !self.lacks(input, path))
@@ -103,7 +103,7 @@ impl Naming {
             }
             (None, _) if self.needs_input => {
                 let name = path_text(path);
-                // The planner's own inputs have names that no query can write.
+                // Do not suggest the planner's internal inputs, whose names a query cannot use.
                 let names = self.inputs.iter().map(|input| &input.name);
                 let names =
                     names.filter(|name| !name.is_empty() && !InternalNames::is_reserved(name));
@@ -145,7 +145,8 @@ impl Naming {
         }
     }
 
-    /// True if the rows come from a table with declared types, so that integers are a type.
+    /// True if the rows come from a table with declared types, in which integers are a distinct
+    /// type.
     pub fn has_types(&self) -> bool {
         self.inputs
             .iter()
@@ -168,13 +169,14 @@ impl Naming {
     }
 
     /// True if the rows cannot have a field with the name of this input. The name then stands for
-    /// the input, as in `t['x']`. Groups do not count, since their rows may have had the field.
+    /// the input, as in `t['x']`. False for an aggregated input, whose source rows may have had the
+    /// field.
     pub fn lacks(&self, input: usize, path: &[PathStep]) -> bool {
         let is_known = |it: &InputName| it.schema.is_closed && !it.schema.is_aggregated;
         self.inputs.get(input).is_some_and(is_known) && !self.inputs.iter().any(|it| it.has(path))
     }
 
-    /// The input that is known to have a column.
+    /// The input that is known to have the column at the start of `path`. Fails if several have it.
     pub fn owner(&self, path: &[PathStep]) -> Result<Option<usize>, String> {
         let mut owners = self.inputs.iter().enumerate().filter(|it| it.1.has(path));
         match (owners.next(), owners.next()) {
@@ -188,13 +190,14 @@ impl Naming {
         }
     }
 
-    /// Fails for a name that the input's schema rules out.
+    /// Fails with "no such column" if the input's schema is closed. Call this for undeclared names.
     pub(crate) fn check_open(&self, input: usize, path: &[PathStep]) -> Result<(), String> {
         let is_closed = self.inputs.get(input).is_some_and(|it| it.schema.is_closed);
         let Some(PathStep::Field(name)) = path.first().filter(|_| is_closed) else {
             return Ok(());
         };
-        // The only field of a plain value has this name, whatever its column is called.
+        // Allow `value` in a computed column: a plain format's only field has this name, whatever
+        // its column is called.
         if name == "_key" || name == "value" && !self.expanding.is_empty() {
             return Ok(());
         }
@@ -230,7 +233,7 @@ impl Naming {
 
     /// The slot of a flow's column. A new column gets a new slot.
     pub fn slot(&mut self, column: FlowColumn) -> usize {
-        // A window is known only once all inputs are joined.
+        // A window bound uses all inputs, since it is known only after they are joined.
         match &column {
             FlowColumn::Of(input, _) => _ = self.used_inputs.insert(*input),
             FlowColumn::WindowStart | FlowColumn::WindowEnd => {
@@ -259,7 +262,8 @@ impl InputName {
     }
 }
 
-/// Takes one of `names` off the front of a path, if a field follows it.
+/// Strips a leading qualifier that is one of `names`, if a field follows it. Returns its index in
+/// `names`, and the rest of the path.
 fn qualifier<'n, 'p>(
     mut names: impl Iterator<Item = &'n String>,
     path: &'p [PathStep],

@@ -9,10 +9,10 @@ use wide::i8x16;
 use super::JSON_DEPTH_MAX;
 use super::json_text::{Escape, escape};
 
-/// The first bytes of a value and what follows it. Their fixed number saves checks of bounds.
+/// A window of bytes from the start of a value. Its fixed size avoids bounds checks.
 pub type Ahead = [u8; 50];
 
-/// The first bytes of a text, or a copy in `spare` that is filled up with zeros.
+/// Returns the first `N` bytes. If there are fewer, returns a zero-padded copy in `spare`.
 #[inline(always)]
 pub fn ahead<'b, const N: usize>(bytes: &'b [u8], spare: &'b mut Option<[u8; N]>) -> &'b [u8; N] {
     #[cold]
@@ -29,7 +29,7 @@ pub fn ahead<'b, const N: usize>(bytes: &'b [u8], spare: &'b mut Option<[u8; N]>
 
 #[derive(Clone, Copy)]
 pub enum Scalar<'a> {
-    /// The first `length` bytes, which are UTF-8.
+    /// A string: the first `length` bytes of `from`, which are valid UTF-8.
     Text {
         from: &'a [u8],
         length: usize,
@@ -63,9 +63,9 @@ impl<'a> Scalar<'a> {
 pub enum Read<'a> {
     /// A simple scalar, with the bytes after it.
     Value(&'a [u8]),
-    /// An object or white space, which belong to the layout. So this must be another layout.
+    /// An object or white space. Both are part of a layout, so the record has a different layout.
     Other,
-    /// Something for the scanner.
+    /// A value that needs the full scanner.
     Unusual,
 }
 
@@ -91,7 +91,7 @@ pub fn scalar<'a>(bytes: &'a [u8], keep: impl FnOnce(Scalar<'a>)) -> Read<'a> {
         .map_or(Read::Unusual, Read::Value)
 }
 
-/// Like [`scalar`] for a value that nobody reads, which may also be an array of scalars.
+/// Skips a value that the job does not read. Unlike [`scalar`], it accepts arrays of scalars.
 #[inline(always)]
 pub fn skip(bytes: &[u8], depth: usize) -> Read<'_> {
     match bytes {
@@ -100,7 +100,7 @@ pub fn skip(bytes: &[u8], depth: usize) -> Read<'_> {
     }
 }
 
-/// Strings may have escapes here.
+/// Skips a scalar. Unlike [`scalar`], it accepts strings with escapes.
 #[inline(always)]
 fn skip_scalar(bytes: &[u8]) -> Read<'_> {
     let [b'"', from @ ..] = bytes else {
@@ -154,7 +154,8 @@ fn unquoted<'a>(bytes: &Ahead, keep: impl FnOnce(Scalar<'a>)) -> Option<usize> {
     Some(length)
 }
 
-/// The length of a valid string, from behind its opening quote.
+/// The length of the string content that `bytes` begins with. `None` if it is invalid, or has an
+/// escape without `TAKES_ESCAPES`.
 #[inline(never)]
 fn length_of_any_string<const TAKES_ESCAPES: bool>(bytes: &[u8]) -> Option<usize> {
     let mut length = plain_bytes(ahead(bytes, &mut None));
@@ -179,8 +180,8 @@ fn length_of_any_string<const TAKES_ESCAPES: bool>(bytes: &[u8]) -> Option<usize
 fn plain_bytes(bytes: &[u8; 48]) -> usize {
     #[inline(always)]
     fn marks(bytes: i8x16) -> u64 {
-        // Bytes beyond ASCII are negative. With its second bit flipped, a quote comes right after
-        // the control characters.
+        // One signed comparison finds three kinds: non-ASCII bytes are negative, and XOR with 2
+        // maps a quote to 0x20, just after the control characters.
         let low = (bytes ^ i8x16::splat(2)).simd_lt(i8x16::splat(0x21));
         (low | bytes.simd_eq(i8x16::splat(b'\\' as i8)))
             .to_bitmask()
@@ -224,7 +225,7 @@ fn number<'a>(bytes: &Ahead, is_negative: bool, keep: impl FnOnce(Scalar<'a>)) -
     Some(end)
 }
 
-/// An `i64` of 19 digits, such as an id or a time in nanoseconds, and its length.
+/// Reads an `i64` of 19 digits, such as an id or a time in nanoseconds, and returns its length too.
 fn long_integer(bytes: &Ahead) -> Option<(i64, usize)> {
     let from = usize::from(bytes[0] == b'-');
     let part = |at: usize, count: usize| {
@@ -236,7 +237,7 @@ fn long_integer(bytes: &Ahead) -> Option<(i64, usize)> {
     is_plain.then_some((if from == 0 { number } else { -number }, from + 19))
 }
 
-/// With so many digits a mantissa fits an `i64`.
+/// The most digits with which a mantissa always fits an `i64`.
 const DIGITS_MAX: usize = 18;
 
 const POWERS: [i64; DIGITS_MAX + 1] = {
@@ -249,7 +250,7 @@ const POWERS: [i64; DIGITS_MAX + 1] = {
     powers
 };
 
-/// The number that the digits from `at` make, and how many there are: 1 to 18.
+/// Parses 1 to 18 digits at `at`. Returns their value and their count.
 #[inline(always)]
 fn digits(bytes: &Ahead, at: usize) -> Option<(i64, usize)> {
     let (number, count) = eight_digits(bytes, at)?;
@@ -265,20 +266,20 @@ fn digits(bytes: &Ahead, at: usize) -> Option<(i64, usize)> {
     (16 + count <= DIGITS_MAX).then(|| (number * POWERS[count] + more, 16 + count))
 }
 
-/// The number that the first digits among eight bytes make, and how many there are.
+/// Parses up to eight digits at `at`. Returns their value and their count, which may be 0.
 #[inline(always)]
 fn eight_digits(bytes: &Ahead, at: usize) -> Option<(i64, usize)> {
     const LOW_BITS: u64 = u64::from_ne_bytes([0x7f; 8]);
     const ABOVE_NINE: u64 = u64::from_ne_bytes([0x76; 8]);
     let word = u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?);
-    // The highest bit of each byte says that it is no digit: 9 + 0x76 is just below it.
+    // Set the top bit of each byte that is not a digit: adding 0x76 sets it for values above 9.
     let values = word ^ u64::from_ne_bytes([b'0'; 8]);
     let others = (((values & LOW_BITS) + ABOVE_NINE) | values) & !LOW_BITS;
     let count = (others.trailing_zeros() / 8) as usize;
     if count == 0 {
         return Some((0, 0));
     }
-    // Fills up with leading zeros, then adds up neighbours: two, four and eight digits.
+    // Pad with leading zeros, then combine adjacent digits into groups of two, four and eight.
     let values = values << (64 - 8 * count);
     let pairs = values.wrapping_mul(10 << 8 | 1) >> 8 & 0x00ff_00ff_00ff_00ff;
     let fours = pairs.wrapping_mul(100 << 16 | 1) >> 16 & 0x0000_ffff_0000_ffff;

@@ -1,5 +1,4 @@
-//! The schemas that a job has got from the registry. The runtime fetches them, and decoders look
-//! them up.
+//! A job's cache of registry schemas. The runtime fetches them, and decoders look them up.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +15,7 @@ pub(super) const SCHEMAS_MAX: usize = 1000;
 #[derive(Clone, Debug)]
 pub enum WriterSchema {
     Avro(Arc<avro::Schema>),
-    /// With the versions, the latest first.
+    /// The writer's schema, and the versions of its subject, the latest first.
     Protobuf(FileDescriptor, Arc<[FileDescriptor]>),
     /// JSON is read without its schema.
     Json,
@@ -27,7 +26,7 @@ impl WriterSchema {
         let SchemaText {
             text, references, ..
         } = schema;
-        // A version that cannot be parsed could be no reader's schema.
+        // Versions that cannot be parsed are skipped below, since no reader could use them.
         let versions = schema.versions.iter();
         let versions = versions.filter(|it| it.schema_type == schema.schema_type);
         Ok(match schema.schema_type {
@@ -50,8 +49,8 @@ impl WriterSchema {
         })
     }
 
-    /// The bytes after a schema id as JSON, for people. `None` if they do not fit the schema, or
-    /// if the text would be much longer than `bytes_max`.
+    /// Converts the bytes after a schema id to JSON for display. `None` if they do not fit the
+    /// schema, or if the text would be much longer than `bytes_max`.
     pub fn to_json(&self, payload: &[u8], bytes_max: usize) -> Option<String> {
         match self {
             _ if payload.len() > bytes_max => None,
@@ -66,7 +65,7 @@ impl WriterSchema {
         }
     }
 
-    /// Like [`WriterSchema::to_json`], as the subject's latest version reads the value.
+    /// Like [`WriterSchema::to_json`], but with the subject's latest version as the reader schema.
     pub(super) fn to_reader_json(&self, payload: &[u8], bytes_max: usize) -> Option<String> {
         match self {
             _ if payload.len() > bytes_max => None,
@@ -79,7 +78,7 @@ impl WriterSchema {
     }
 }
 
-/// Schemas by their ids. Clones share them.
+/// A cache of schemas by id. Clones share the same cache.
 #[derive(Clone, Debug, Default)]
 pub struct Schemas {
     answers: Arc<Mutex<Answers>>,
@@ -90,7 +89,7 @@ pub struct Schemas {
 struct Answers {
     known: HashMap<i32, Result<WriterSchema, SchemaError>>,
     unknown: HashSet<i32>,
-    /// The known ids with [`SchemaText::is_of_other_records`].
+    /// The ids in `known` for which [`SchemaText::is_of_other_records`] is set.
     of_other_records: HashSet<i32>,
 }
 
@@ -105,7 +104,7 @@ impl Answers {
 }
 
 impl Schemas {
-    /// The same schemas, for the records of these topics.
+    /// Returns a handle to the same cache that looks up ids under the subjects of these topics.
     pub fn for_topics<'t>(&self, topics: impl IntoIterator<Item = &'t str>) -> Schemas {
         let subjects = topics.into_iter();
         let subjects =
@@ -122,12 +121,12 @@ impl Schemas {
         &self.subjects
     }
 
-    /// Keeps a schema, or the reason why it cannot be parsed.
+    /// Caches a schema, or its parse error.
     pub fn insert(&self, id: i32, schema: Result<WriterSchema, SchemaError>) {
         self.lock().insert(id, schema);
     }
 
-    /// Parses a schema, and keeps it. That may take long.
+    /// Parses a schema and caches the result. Parsing may be slow.
     pub fn add(&self, id: i32, text: &SchemaText) -> Result<(), SchemaError> {
         let schema = WriterSchema::parse(text);
         let (outcome, mut answers) = (schema.as_ref().err().cloned(), self.lock());
@@ -138,12 +137,12 @@ impl Schemas {
         outcome.map_or(Ok(()), Err)
     }
 
-    /// See [`SchemaText::is_of_other_records`].
+    /// True if schema `id` is not for these topics' keys; see [`SchemaText::is_of_other_records`].
     pub(super) fn is_of_other_records(&self, id: i32) -> bool {
         self.lock().of_other_records.contains(&id)
     }
 
-    /// Notes that the registry has no such schema. Records with this id are bad from now on.
+    /// Records that the registry has no schema with this id, which makes records with the id bad.
     pub fn insert_unknown(&self, id: i32) {
         let unknown = &mut self.lock().unknown;
         if unknown.len() >= SCHEMAS_MAX {
@@ -152,8 +151,8 @@ impl Schemas {
         unknown.insert(id);
     }
 
-    /// Call this before decoding records that may be younger than the registry's answers. An id
-    /// may have been given out since.
+    /// Clears the ids that the registry did not have. Call this before decoding records that may be
+    /// newer than those lookups, since an id may have been registered in between.
     pub fn forget_unknown(&self) {
         self.lock().unknown.clear();
     }

@@ -1,10 +1,10 @@
-//! Finds the paths that are not spelled as nested objects: behind keys with dots, and in lists of
-//! key/value pairs.
+//! Finds the paths that a record does not write as nested objects, but as dotted keys or in lists
+//! of key/value pairs.
 //!
-//! The scanner reads nested objects only, and notes when it passes such a key or list. The search
-//! then walks the value again, and lists all places that each node of the projection could mean.
-//! At each level it tries the plain name first and then ever longer keys, whatever their order in
-//! the record. The first place of a node wins.
+//! The scanner reads only nested objects, and sets a flag when it passes such a key or list. The
+//! search then walks the value again, and collects all candidate values for each projection node.
+//! At each level it tries the plain name first and then longer and longer dotted keys, whatever
+//! their order in the record. The first candidate of a node wins.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -16,17 +16,17 @@ use super::json_text::{Child, Source, check_listable};
 use super::layouts::Notes;
 use super::{Field, Node, PathStep, Projection, ROOT};
 
-/// The names of a pair's members: those of OpenTelemetry, AWS and Kubernetes.
+/// The member names that OpenTelemetry, AWS and Kubernetes use in key/value pairs.
 const KEY_NAMES: [&str; 4] = ["key", "Key", "name", "Name"];
 const VALUE_NAMES: [&str; 2] = ["value", "Value"];
 
-/// A place in a record that a node could mean.
+/// The position in a record of a candidate value for a projection node.
 #[derive(Clone)]
 pub struct Place {
     pub node: usize,
     pub value: Range<usize>,
     pub depth: usize,
-    /// True behind a key with dots or in a pair, where the scanner has not looked.
+    /// True if the value is below a dotted key or in a pair, so the scanner has not read it.
     pub is_indirect: bool,
     pub is_in_array: bool,
 }
@@ -58,7 +58,7 @@ pub(super) fn complete<'a>(
         let dotted = places.filter(|place| place.is_indirect && !place.is_in_array);
         notes.add_dotted(dotted, nodes);
     }
-    // A node comes after its parent, whose value resets all that lies below it.
+    // Process parents before their children, since storing a value resets all slots below it.
     found.sort_by_key(|found| found.place.node);
     found.dedup_by_key(|found| found.place.node);
     for Found { place, looked_up } in found {
@@ -83,20 +83,21 @@ impl Locator {
         Locator(projection.nodes)
     }
 
-    /// Takes the path of [`Locator::new`]. `None` if the text is malformed or too large, or lacks
-    /// the path. The result keeps its faults.
+    /// Returns the value's text, with any syntax faults. `path` must be the one given to
+    /// [`Locator::new`]. `None` if `json` is malformed or too large, or lacks the path.
     #[inline]
     pub fn find<'a>(&self, json: &'a str, path: &[PathStep]) -> Option<&'a str> {
         find(json, path, || Cow::Borrowed(&self.0))
     }
 }
 
-/// The text of the value at a path. It keeps its faults.
+/// Returns the JSON text of the value at `path`, without repairing its syntax faults.
 pub fn text_at<'a>(text: &'a str, path: &[PathStep]) -> Option<&'a str> {
     find(text, path, || Cow::Owned(Locator::new(path).0))
 }
 
-/// Searches only if the path is not spelled as nested objects and arrays, which would win.
+/// Finds the value at `path`. Plain nesting takes precedence, so the search for dotted keys and
+/// pairs runs only if that finds nothing.
 fn find<'a, 'n>(
     json: &'a str,
     path: &[PathStep],
@@ -124,7 +125,8 @@ fn find<'a, 'n>(
     json.get(places.find(|place| place.node == nodes.len() - 1)?.value)
 }
 
-/// The place of the child that a step names in the value at `start`. `None` if that is malformed.
+/// The byte range of the child that `step` names in the value at `start`. `Some(None)` if there is
+/// no such child, and `None` if the value is malformed.
 #[inline]
 fn child_at(
     scanner: &mut Scanner<'_, '_>,
@@ -148,17 +150,18 @@ fn child_at(
 
 struct Found {
     place: Place,
-    /// For a list of pairs: the children that were looked up by name. They are NULL unless found.
+    /// For a list of pairs: the child nodes that were looked up as keys. They are NULL unless
+    /// found.
     looked_up: Vec<usize>,
 }
 
-/// The members of an object, or the pairs of a list: each name with the place of its value.
+/// The members of an object, or the pairs of a list, as names with the byte ranges of values.
 type Members<'a> = Vec<(Cow<'a, str>, Range<usize>)>;
 
 struct Search<'a, 'p> {
     source: Source<'a>,
     nodes: &'p [Node],
-    /// In the order of preference.
+    /// The candidates found so far, in order of preference.
     found: Vec<Found>,
 }
 
@@ -232,7 +235,8 @@ impl<'a, 'p> Search<'a, 'p> {
             return;
         };
         for (name, child) in &node.fields {
-            // A path to a member of the elements needs `unnest`, and stays an error.
+            // If the elements have a member of this name, the path needs `unnest`: keep its error
+            // instead of making it NULL.
             if objects.iter().all(|object| member(object, name).is_none()) {
                 self.found[own].looked_up.push(*child);
             }
@@ -265,8 +269,8 @@ impl<'a, 'p> Search<'a, 'p> {
         is_text.then(|| (self.source.string(key.start + 1..key.end - 1), value))
     }
 
-    /// The value inside OpenTelemetry's `AnyValue`, which is empty if that has none. `None` for any
-    /// other object.
+    /// Unwraps an OpenTelemetry `AnyValue`, and returns the range of its value, which is empty if
+    /// it has none. `None` for any other object.
     fn content(&self, wrapper: &Members<'a>) -> Option<Range<usize>> {
         let (name, value) = match &wrapper[..] {
             [] => return Some(0..0),
@@ -282,7 +286,7 @@ impl<'a, 'p> Search<'a, 'p> {
         }
     }
 
-    /// Protobuf's JSON has 64-bit integers in quotes.
+    /// The range of a quoted number without its quotes. Protobuf's JSON quotes 64-bit integers.
     fn unquoted_number(&self, value: &Range<usize>) -> Option<Range<usize>> {
         let [b'"', b'-' | b'0'..=b'9', ..] = self.source.part(value.clone()) else {
             return None;
@@ -296,7 +300,7 @@ impl<'a, 'p> Search<'a, 'p> {
         children.unwrap_or_default()
     }
 
-    /// `None` unless the value is an object.
+    /// The members of the object at `value`. `None` if it is not an object.
     fn members(&self, value: &Range<usize>) -> Option<Members<'a>> {
         let named = |child: Child| (self.source.string(child.name), child.value);
         (self.source.bytes.get(value.start) == Some(&b'{'))
@@ -304,7 +308,7 @@ impl<'a, 'p> Search<'a, 'p> {
     }
 }
 
-/// Of equal names the last one counts.
+/// The value range of the last member named `wanted`.
 fn member(members: &Members<'_>, wanted: &str) -> Option<Range<usize>> {
     let found = members.iter().rfind(|(name, _)| name == wanted);
     found.map(|(_, value)| value.clone())

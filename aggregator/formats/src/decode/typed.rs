@@ -25,7 +25,7 @@ impl TypedSlots {
         let typed = projection.nodes.iter().filter_map(|node| {
             let slot = node.slot?;
             let declared = input.schema.type_at(projection.path(slot));
-            // The event time checks its own field.
+            // Do not convert the event time field, which the event time reader validates itself.
             let is_left_to_time = node.is_only_time || node.has_time_settings && declared.is_time();
             (declared.converts() && !is_left_to_time).then_some((slot, declared))
         });
@@ -103,7 +103,8 @@ impl TypedSlots {
             let Some(field) = row.fields.get_mut(*slot) else {
                 continue;
             };
-            // A layout sets only the scalars anew for each record.
+            // If the replaced field was not a scalar, make the layout restore it: for each record,
+            // a layout sets only the scalars.
             if !matches!(
                 std::mem::replace(field, Field::Value(value)),
                 Field::Value(_)
@@ -114,8 +115,8 @@ impl TypedSlots {
         Ok(())
     }
 
-    /// A column is copied only if one of its values changes. Records with an invalid value, or
-    /// with one that a cell cannot hold by itself, become undecided.
+    /// Converts the columns of a block, copying a column only if one of its values changes. A
+    /// record becomes undecided if a value is invalid or does not fit inline in a cell.
     pub fn convert_block(&self, block: &mut Block<'_>) {
         for (slot, declared) in &self.0 {
             let Some(cells) = block.fields.get_mut(*slot) else {
@@ -145,7 +146,7 @@ impl TypedSlots {
     }
 }
 
-/// Converts a field that has no single value. Also returns what it has instead.
+/// Converts a field that is not a plain value. Also returns the field's kind, for messages.
 #[cold]
 fn convert_field(declared: &DeclaredType, field: &Field<'_>) -> (Conversion, &'static str) {
     match field {
@@ -171,8 +172,9 @@ fn convert_field(declared: &DeclaredType, field: &Field<'_>) -> (Conversion, &'s
     }
 }
 
-/// Reads a number of Debezium's whose size does not tell its unit: a timestamp before 1980 or after
-/// 2199 by the declared precision, and a time of day, which is in microseconds unless it is small.
+/// Converts a Debezium time whose unit cannot be inferred from its magnitude. A timestamp before
+/// 1980 or after 2199 takes its unit from the declared precision. A time of day is in milliseconds
+/// if that fits in a day, and otherwise in microseconds.
 #[cold]
 fn debezium_time(value: &Value<'_>, declared: &DeclaredType) -> Option<Value<'static>> {
     const DAY_MS: i64 = 86_400_000;

@@ -1,14 +1,14 @@
 //! The Avro type of a result column.
 //!
-//! A column gets a narrow type only if no record can give it another value. These rules are a
-//! stored format: charts and alerts read old results with the schema that the declaration gives.
+//! A column gets a narrow type only if all its possible values fit that type. These rules are a
+//! stored format: charts and alerts read old results with the schema derived from the declaration.
 
 use serde_json::{Value as Json, json};
 use streamgauge_aggregates::accumulator::combined::Combination;
 use streamgauge_aggregates::accumulator::{AggregateFunction, MultisetFunction, Statistic};
 use streamgauge_common::decimal::DECIMAL_DIGITS_MAX;
 
-/// All but the first two may be null.
+/// The Avro type of a result column. All but `Bound` and `Revision` are nullable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ColumnType {
     /// The start or the end of a window.
@@ -36,7 +36,7 @@ pub enum ColumnType {
 #[derive(Clone, Copy)]
 pub(super) enum Branch {
     Null,
-    /// A union with one type beside null has that type here.
+    /// Index 1. In a union of null and one other type, it selects that type, whatever it is.
     Long,
     Double,
     String,
@@ -67,7 +67,7 @@ impl ColumnType {
         }
     }
 
-    /// The column as a field of a schema.
+    /// Returns the Avro schema field for a column of this type.
     pub fn field(self, name: &str) -> Json {
         let any = json!(["null", "long", "double", "string", "boolean"]);
         let union = match self {

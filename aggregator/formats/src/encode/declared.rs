@@ -1,5 +1,5 @@
-//! The Avro of a column that a target declares, with the types of Flink's `avro-confluent`.
-//! `target.rs` has converted its values.
+//! Encodes the columns that a target declares as Avro, with the types of Flink's `avro-confluent`.
+//! `target.rs` has already converted their values.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value as Json, json};
@@ -11,7 +11,8 @@ use crate::decode::children;
 
 const DAY_MS: i64 = 86_400_000;
 
-/// A union with null. `name` is that of a record. `None` if a part has no known type.
+/// The nullable Avro type for `declared`. `name` names it if it is a record. `None` if any part has
+/// no known type.
 pub(super) fn schema_of(declared: &DeclaredType, name: &str) -> Option<Json> {
     let logical = |base: &str, name: &str| json!({ "type": base, "logicalType": name });
     let own = match declared {
@@ -46,7 +47,7 @@ pub(super) fn schema_of(declared: &DeclaredType, name: &str) -> Option<Json> {
 }
 
 impl Output {
-    /// `None` if the value is not of this type.
+    /// Writes a JSON value as its declared type. `None` if the value is not of that type.
     pub(super) fn declared(&mut self, declared: &DeclaredType, json: &str) -> Option<()> {
         if json == "null" {
             self.branch(Branch::Null);

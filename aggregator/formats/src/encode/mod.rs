@@ -1,7 +1,7 @@
 //! Turns results from JSON into Avro, in Confluent's wire format, and back.
 //!
-//! This is the last step before a result is appended, so merge knows nothing of it. The schema
-//! follows from the columns alone. Keys stay JSON.
+//! This is the last step before a result is appended, so merge does not depend on it. The schema is
+//! derived from the columns alone. Keys remain JSON.
 
 pub mod column_type;
 mod declared;
@@ -22,7 +22,7 @@ use column_type::Branch;
 pub use column_type::ColumnType;
 pub use target::{Target, zone_named};
 
-/// The form that the results of one job have in Avro.
+/// The Avro schema and encoder for the results of one job.
 #[derive(Debug)]
 pub struct AvroResults {
     pub columns: Vec<(String, ColumnType)>,
@@ -35,12 +35,12 @@ pub struct AvroResults {
 }
 
 impl AvroResults {
-    /// `Err` says why Avro cannot have these columns.
+    /// Builds the schema for these columns. `Err` has the reason if Avro cannot represent them.
     pub fn new(columns: Vec<(String, ColumnType)>) -> Result<AvroResults, String> {
         AvroResults::for_target(columns, &[])
     }
 
-    /// Like [`AvroResults::new`]. A column of the target has its declared type.
+    /// Like [`AvroResults::new`], but the columns listed in `target` get their declared types.
     pub fn for_target(
         columns: Vec<(String, ColumnType)>,
         target: &[(String, DeclaredType)],
@@ -88,8 +88,8 @@ impl AvroResults {
         &self.schema_text
     }
 
-    /// Encodes a result, which is a JSON object of the columns. `row` is memory for this purpose
-    /// alone. `Err` means that a column was given a wrong type.
+    /// Encodes a result, which is a JSON object of the columns. `row` is scratch space that must
+    /// not be used for anything else. `Err` means that a column was given a wrong type.
     pub fn encode<'a>(
         &self,
         schema_id: i32,
@@ -106,7 +106,7 @@ impl AvroResults {
         let mut out = Output(Vec::with_capacity(json.len()));
         out.0.push(0);
         out.0.extend(schema_id.to_be_bytes());
-        // A row has no lists, so these are cut out of the text.
+        // A decoded row does not hold the content of lists, so take those from the JSON text.
         let mut members = None;
         for (slot, (name, kind)) in self.columns.iter().enumerate() {
             let mut member = || {
@@ -128,7 +128,7 @@ impl AvroResults {
         Ok(out.0)
     }
 
-    /// The JSON of an encoded result; `None` if the value is none.
+    /// Decodes an encoded result to JSON. `None` if `value` is not a valid result.
     pub fn to_json(&self, value: &[u8]) -> Option<String> {
         let (_, payload) = split_schema_id(value).ok()?;
         let json = avro::to_json(&self.schema, payload, usize::MAX)?;
@@ -150,7 +150,7 @@ struct Output(Vec<u8>);
 impl Output {
     fn scalar(&mut self, kind: ColumnType, value: &Value<'_>) -> Option<()> {
         let whole = || value.as_decimal()?.to_i64();
-        // JSON has NaN and the infinities as strings.
+        // Accept strings too, since JSON has NaN and the infinities as strings.
         let double = || match value {
             Value::String(text) => text.parse().ok(),
             number => number.to_f64(),
@@ -222,7 +222,7 @@ impl Output {
         Some(())
     }
 
-    /// Chooses the only type beside null.
+    /// Writes the union index of the non-null type, in a union of null and one other type.
     fn present(&mut self) -> &mut Output {
         self.branch(Branch::Long)
     }

@@ -1,5 +1,5 @@
-//! Converts results to the types that the target of INSERT INTO declares, so that those who have
-//! read the topic from Flink still can. Timestamps are written as by Flink's JSON format:
+//! Converts results to the types that the target of INSERT INTO declares, so that consumers of a
+//! topic that Flink used to write keep working. Timestamps are written as by Flink's JSON format:
 //!
 //! | column | by default | with `ISO-8601` |
 //! |---|---|---|
@@ -24,19 +24,19 @@ pub struct Target {
     pub columns: Vec<(String, DeclaredType)>,
     of_value: Converted,
     of_key: Converted,
-    /// `None` is UTC.
+    /// The script's time zone. `None` is UTC.
     zone: Option<TimeZone>,
 }
 
 /// The columns whose values may have to be converted.
 #[derive(Clone, Debug)]
 struct Converted {
-    /// A ROW.
+    /// The columns and their declared types, as one ROW type.
     declared: DeclaredType,
     is_iso: bool,
 }
 
-/// Takes the name of a column whose value is not of its type, and so becomes NULL.
+/// A callback for the name of a column whose value becomes NULL because it has the wrong type.
 type Failed<'f> = &'f mut dyn FnMut(&str);
 
 pub fn zone_named(name: &str) -> Option<TimeZone> {
@@ -44,8 +44,8 @@ pub fn zone_named(name: &str) -> Option<TimeZone> {
 }
 
 impl Target {
-    /// `found` gives the type that the query has for a column. `is_iso` is for the value, and then
-    /// for the key.
+    /// Creates the converter. `found` returns a column's type in the query. `is_iso` selects
+    /// ISO-8601 timestamps for the value and for the key, in that order.
     pub fn new(
         columns: Vec<(String, DeclaredType)>,
         found: impl Fn(&str) -> DeclaredType,
@@ -54,13 +54,13 @@ impl Target {
         zone: Option<&str>,
     ) -> Target {
         let mut of_value = columns.clone();
-        // A sum has the type of its argument, but not its range.
+        // Check exact numbers even if the types match, since a sum may exceed its type's range.
         of_value.retain(|(name, declared)| {
             declared.scale().is_some() || has_time(declared) || *declared != found(name)
         });
         let mut of_key = of_value.clone();
-        // Rows must not replace each other: neither those whose keys are out of range, nor the
-        // windows of the hour that clocks repeat.
+        // Skip conversions that could make two keys equal: numbers that are out of range, and local
+        // window bounds in the hour that repeats when clocks go back.
         of_key.retain(|(name, declared)| {
             declared.scale().is_none()
                 && (!BOUNDS.contains(&name.as_str()) || key.contains(name) && zone.is_none())
@@ -77,12 +77,12 @@ impl Target {
         }
     }
 
-    /// True if the bounds of windows are no longer instants.
+    /// True if window bounds are written as local times rather than as instants.
     pub fn has_local_bounds(&self) -> bool {
         self.zone.is_some() && (self.columns.iter()).any(|(name, _)| BOUNDS.contains(&&**name))
     }
 
-    /// `None` if the value stays as it is.
+    /// Converts a result's value to the declared types. `None` if nothing changes.
     pub fn value(&self, json: &[u8], failed: Failed<'_>) -> Option<Vec<u8>> {
         self.row(json, &self.of_value, failed)
     }
@@ -98,7 +98,7 @@ impl Target {
         written.map(String::into_bytes)
     }
 
-    /// `None` if the JSON of this column stays as it is.
+    /// Converts the JSON of one column, including its nested values. `None` if nothing changes.
     fn written(
         &self,
         (column, json): (&str, &str),
@@ -163,7 +163,7 @@ impl Target {
         }
     }
 
-    /// A time with a space for its `T`, in UTC if `has_zone`.
+    /// Formats a timestamp with a space instead of `T`: in UTC if `has_zone`, else in local time.
     fn timestamp(&self, value: &Value<'_>, has_zone: bool, digits: usize) -> Option<String> {
         let (mut time, nanos) = value.exact_time()?;
         match (&self.zone, value) {
@@ -180,7 +180,7 @@ impl Target {
     }
 }
 
-/// An object or an array becomes its text.
+/// Parses a JSON value as a scalar. An object or an array is returned as its JSON text.
 pub(super) fn scalar_of(json: &str) -> Value<'_> {
     match json.as_bytes() {
         b"null" => Value::Null,

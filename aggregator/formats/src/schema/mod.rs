@@ -37,19 +37,19 @@ impl SchemaType {
 pub struct SchemaText {
     pub schema_type: SchemaType,
     pub text: String,
-    /// All schemas that this one needs, directly or not. Each stands after those that it needs.
+    /// All direct and indirect dependencies of this schema, each listed after its own dependencies.
     pub references: Vec<Reference>,
-    /// The versions of its subject, the latest first, if records are to be read with it.
+    /// The versions of the schema's subject, the latest first. Set only for decoding records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<SchemaText>,
-    /// Set in `versions` if [`is_of_other_records`] holds for the schema. Without a subject, it is
-    /// then its own only version.
+    /// Set on the entries of `versions` if [`is_of_other_records`] holds for the schema. If no
+    /// subject provides versions, `versions` then contains the schema itself, to carry this flag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_of_other_records: bool,
 }
 
 impl SchemaText {
-    /// So many versions of a subject serve as reader schemas, with so many bytes of text.
+    /// Limits on the number and total text size of the subject versions used as reader schemas.
     pub const VERSIONS_MAX: usize = 32;
     pub const VERSIONS_BYTES_MAX: usize = 4 << 20;
 
@@ -58,7 +58,8 @@ impl SchemaText {
     }
 }
 
-/// The subject whose versions read a schema: the first of `wanted` that has it, or its only one.
+/// Chooses the subject that provides a schema's reader versions: the first of `wanted` that is
+/// among the schema's subjects (`holders`), or else its only subject.
 pub fn subject_of_readers<'s>(holders: &[&'s str], wanted: &[&str]) -> Option<&'s str> {
     // A subject outside the default context begins with `:.CONTEXT:`.
     let find = |name: &&str| {
@@ -72,8 +73,8 @@ pub fn subject_of_readers<'s>(holders: &[&'s str], wanted: &[&str]) -> Option<&'
     wanted.iter().find_map(find).or(only).copied()
 }
 
-/// True if a schema's subjects show that it is not for the keys of the topics that are read: all
-/// are named after topics, and none is a `wanted` subject of keys.
+/// True if a schema is not for the keys of the topics being read: all its subjects (`holders`) end
+/// in `-value` or `-key`, and none of the key subjects is in `wanted`.
 pub fn is_of_other_records(holders: &[&str], wanted: &[&str]) -> bool {
     let mut names = holders.iter().filter_map(|it| it.rsplit(':').next());
     !wanted.is_empty()
@@ -89,7 +90,7 @@ pub struct Reference {
     pub text: String,
 }
 
-/// Why a text is no valid schema.
+/// The reason why a text is not a valid schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct SchemaError(pub String);

@@ -1,7 +1,7 @@
 //! Protobuf schemas, as `.proto` text or as a `FileDescriptorProto` in base64. Clients send both.
 //!
-//! The imports that Confluent's registry knows by itself need no reference. Custom options are not
-//! resolved: they mean nothing to a reader, and a registry takes them without their definitions.
+//! Imports that are built into Confluent's registry need no reference. Custom options are not
+//! resolved: they do not affect decoding, and a registry accepts them without their definitions.
 
 use std::collections::HashSet;
 use std::panic::catch_unwind;
@@ -18,18 +18,18 @@ use super::{Reference, SchemaError, well_known};
 
 /// The name of the schema's own file, as in Confluent's registry.
 const FILE_NAME: &str = "default";
-/// The name in place of it that marks a file for [`hides_map_entries`].
+/// The file name that replaces `FILE_NAME` to mark a file for [`hides_map_entries`].
 const HIDING_FILE_NAME: &str = "default-with-maps";
-/// The longest full name of a type. It is written once, but is part of every name within the type.
+/// The most bytes in a type's full name, which is copied into every name within the type.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// Parses a schema and resolves its types. Each of the `references` must stand after those that it
-/// imports, and may come twice.
+/// Parses a schema and resolves its types. Each of `references` must come after its imports, and
+/// may be repeated.
 pub fn parse(text: &str, references: &[Reference]) -> Result<FileDescriptor, SchemaError> {
     parse_as(FILE_NAME, text, references)
 }
 
-/// Like [`parse`], and notes what [`hides_map_entries`] asks.
+/// Like [`parse`], but also marks the file for [`hides_map_entries`] where that applies.
 pub(crate) fn parse_for_records(
     text: &str,
     references: &[Reference],
@@ -41,13 +41,14 @@ pub(crate) fn parse_for_records(
     }
 }
 
-/// True for a schema that came as a text with `map` fields. Each of these has a hidden message,
-/// which clients that register a text do not count. Those that register a descriptor do.
+/// True for a schema that was registered as text and has `map` fields. Each map has a hidden entry
+/// message, which clients count in message indexes only if they register a descriptor.
 pub(crate) fn hides_map_entries(file: &FileDescriptor) -> bool {
     file.name().starts_with(HIDING_FILE_NAME)
 }
 
-/// An entry that a text spells out has its option still uninterpreted here.
+/// True if the parser generated an entry message for a `map` field. Explicitly written entry
+/// messages do not count, since their `map_entry` option is still uninterpreted here.
 fn has_hidden_entry(messages: &[DescriptorProto]) -> bool {
     messages.iter().any(|message| {
         message
@@ -79,7 +80,7 @@ fn parse_as(
 
 /// Parses one file without looking at its imports. Names of types and options stay as written.
 pub fn parse_unresolved(text: &str) -> Result<FileDescriptorProto, SchemaError> {
-    // Every statement of a text has a character that base64 lacks.
+    // Valid base64 must be a descriptor: every `.proto` statement has a non-base64 character.
     if let Ok(bytes) = BASE64_STANDARD.decode(text.trim()) {
         return FileDescriptorProto::decode(bytes.as_slice())
             .map_err(|error| SchemaError(error.to_string()));
@@ -95,14 +96,15 @@ pub fn parse_unresolved(text: &str) -> Result<FileDescriptorProto, SchemaError> 
     })
 }
 
-/// The libraries are made for a developer's own files. Here a client must not end the broker.
+/// Turns a panic in `parse` into an error. The parsers are meant for trusted files, and a client's
+/// schema must not crash the broker.
 fn without_panic<T>(
     parse: impl FnOnce() -> Result<T, SchemaError> + std::panic::UnwindSafe,
 ) -> Result<T, SchemaError> {
     catch_unwind(parse).unwrap_or_else(|_| Err(SchemaError("the schema is malformed".into())))
 }
 
-/// Recurses only into well-known files.
+/// Parses a file and adds it to `pool`. Recurses only to add missing well-known imports.
 fn add(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<FileDescriptor, SchemaError> {
     if let Some(known) = find(pool, name) {
         return Ok(known);
@@ -142,8 +144,8 @@ fn longest_name(messages: &[DescriptorProto], enums: &[EnumDescriptorProto]) -> 
     messages.chain(enums).max().unwrap_or(0)
 }
 
-/// Adds a file of `google/protobuf` when it is first needed. With all of them in the pool, none
-/// could be the schema itself, as it is for records that are a `Struct` or a `StringValue`.
+/// Finds a file in `pool`, adding a `google/protobuf` file on first use. Preloading them would
+/// clash with a schema that is one of them, as for records that are a `Struct` or a `StringValue`.
 fn find(pool: &mut DescriptorPool, name: &str) -> Option<FileDescriptor> {
     if pool.get_file_by_name(name).is_none() {
         let standard = DescriptorPool::global().get_file_by_name(name)?;
@@ -156,7 +158,7 @@ fn find(pool: &mut DescriptorPool, name: &str) -> Option<FileDescriptor> {
     pool.get_file_by_name(name)
 }
 
-/// Each part of a file has its own type of options, and they share no trait.
+/// Drops the custom options of each part. A macro, since the option types share no trait.
 macro_rules! keep_standard {
     ($parts:expr) => {
         for part in $parts {
@@ -180,7 +182,7 @@ fn drop_custom_options(file: &mut FileDescriptorProto) {
     drop_custom_options_of_types(&mut file.message_type, &mut file.enum_type);
 }
 
-/// Both parsers bound the nesting of messages.
+/// Drops custom options recursively. The depth is bounded, as both parsers limit nesting.
 fn drop_custom_options_of_types(
     messages: &mut [DescriptorProto],
     enums: &mut [EnumDescriptorProto],

@@ -1,4 +1,4 @@
-//! The Protobuf files beside `google/protobuf` that clients import without registering them.
+//! The Protobuf files outside `google/protobuf` that clients import without registering them.
 
 /// The text of the file with this path. The package is the path's folder.
 pub fn text(path: &str) -> Option<String> {

@@ -1,7 +1,7 @@
 //! What the cluster has resolved for a version of a job: the topics that its patterns match, the
 //! derived topics whose records replace each other, and the layout of its stages.
 //!
-//! `catalog/binding` chooses them. A version keeps them whatever becomes of those topics.
+//! `catalog/binding` chooses these bindings. A version keeps them even if the topics change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,47 +12,51 @@ use serde::{Deserialize, Serialize};
 pub struct Bindings {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub patterns: BTreeMap<String, Vec<String>>,
-    /// Patterns with the topics that they matched later, in that order. These topics come last
+    /// The pattern and topic of each later match, in order of discovery. These topics come last
     /// among the job's inputs, so the state of the others stays valid.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub discovered: Vec<(String, String)>,
-    /// A record of these topics replaces the row of its key, however old that is.
+    /// The topics in which a record replaces the row with its key, however old that row is.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub tables: BTreeSet<String>,
     /// The topics of `tables` that no job writes, and that are compacted. This needs
     /// `metadata.version` 35.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub compacted: BTreeSet<String>,
-    /// These topics have the results of windows, which are final once the watermark passes them.
+    /// The topics that hold window results, which are final once the watermark passes them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub results: BTreeSet<String>,
-    /// The topics of `results` that have single rows, which no record revises once
-    /// the floor has passed their event time.
+    /// The topics of `results` that hold individual rows with row ids. A row is no longer revised
+    /// once the floor has passed its event time.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub rows: BTreeSet<String>,
-    /// The topics of `results` that have or may get `key: group`, where only the timestamp names
-    /// the window. This needs `metadata.version` 35.
+    /// The topics of `results` that have or may get `key: group`, so that only a record's timestamp
+    /// identifies its window. This needs `metadata.version` 35.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub windows: BTreeSet<String>,
-    /// A version without a layout has one internal partition for each derived one, or a single one.
+    /// The layout of the stages. If `None`, the version has one internal partition for each derived
+    /// partition, or a single one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub layout: Option<BoundLayout>,
     /// The version has been changed in place; see `catalog/in_place.rs`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub changed: bool,
-    /// Retention may delete the rows that the TTL has ended, so the job writes valid ones again.
+    /// True if retention may delete result rows whose TTL has expired, so the job periodically
+    /// rewrites the rows that are still valid.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub retention: bool,
-    /// Late records revise the version's results, although it does not declare that.
+    /// True if late records revise the results by default, without a declared `allowed_lateness`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub auto_lateness: bool,
-    /// The operators of `logical/lateness.rs` revise their rows. This needs `metadata.version` 35.
+    /// True if late records revise the rows of the operators in `logical/lateness.rs`. This needs
+    /// `metadata.version` 35.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub revises_rows: bool,
-    /// The version keeps the results that it reads in blocks. This needs `metadata.version` 35.
+    /// True if the version stores its input results in blocks by time rather than by key. This
+    /// needs `metadata.version` 35.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub packs_results: bool,
-    /// The version sorts by time, and waits 5 s unless it declares a bound.
+    /// True if the version sorts by time, and so its out-of-orderness bound defaults to 5 s.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub default_bound: bool,
 }

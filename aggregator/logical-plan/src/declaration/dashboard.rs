@@ -106,7 +106,7 @@ pub struct DashboardView {
     pub charts: Vec<ChartView>,
 }
 
-/// Milliseconds since the epoch. Zero and negative numbers count from now, as in the HTTP API.
+/// A time range in epoch milliseconds. Values up to zero are relative to now, as in the HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct DashboardRange {
     pub from: i64,

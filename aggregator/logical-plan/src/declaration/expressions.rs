@@ -1,13 +1,13 @@
-//! The expressions that the fields of a declaration spell.
+//! The parsed expressions of a declaration's fields.
 //!
-//! The fields are public texts. The declaration keeps the expressions that they were made of, so a
-//! field is parsed again only if a program has changed it.
+//! The fields are public and hold text. The declaration caches their parsed expressions, so a field
+//! is parsed again only if code has changed it.
 
 use super::{Column, Declaration, Text};
 use crate::expression::{NamedScalar, Scalar};
 
 impl Declaration {
-    /// The expression of one of its fields.
+    /// Returns the parsed expression of a field, from the cache if the field is unchanged.
     pub fn scalar(&self, field: &Text) -> Scalar {
         let is_spelled = |it: &&Scalar| {
             (it.line, it.column, &it.text) == (field.line, field.column, &field.text)
@@ -27,7 +27,7 @@ impl Declaration {
         columns.iter().map(|it| self.named(it)).collect()
     }
 
-    /// Parses the fields that have no expression yet, and drops the expressions that have no field.
+    /// Updates the cache of expressions: parses new or changed fields, and drops stale entries.
     pub fn parse_fields(&mut self) {
         let pattern = self.pattern.iter();
         let lists = [&self.group_by, &self.aggregate, &self.key_columns]

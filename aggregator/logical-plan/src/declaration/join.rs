@@ -10,7 +10,7 @@ use super::Text;
 /// The most joins of one declaration.
 pub const JOINS_MAX: usize = 8;
 
-/// A topic whose records are joined to what `from` and the joins before give.
+/// A topic that is joined to the result of `from` and of the preceding joins.
 #[derive(Clone, Debug)]
 pub struct Join {
     pub source: Source,
@@ -31,7 +31,7 @@ pub struct JoinTime {
     pub time_zone: Option<String>,
 }
 
-/// Says which records count without a partner.
+/// The join type, which determines whose unmatched records are kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum JoinKind {
     #[default]
@@ -51,10 +51,10 @@ impl JoinKind {
     }
 }
 
-/// Says which records of the joined topic can be partners, by their times.
+/// The time condition that a record of the joined topic must meet to match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Within {
-    /// At most so long before or after the left record, both ends included. One bound may be
+    /// At most `before_ms` before and `after_ms` after the left record, inclusive. One bound may be
     /// negative, but not their sum.
     Interval { before_ms: i64, after_ms: i64 },
     /// In the same window of the job.
@@ -106,7 +106,7 @@ pub fn schema(generator: &mut SchemaGenerator) -> Schema {
     join["oneOf"] = json!([
         { "required": ["topic", "on", "within"] },
         { "required": ["table", "on"] },
-        // Beside `sql`.
+        // With `sql`, the query defines the join, and an entry has only the source's settings.
         { "propertyNames": { "not": { "enum": ["table", "on", "type", "within"] } } },
     ]);
     json_schema!({ "type": "array", "maxItems": JOINS_MAX, "items": join })

@@ -11,8 +11,8 @@
 //! late: { topic: orders-late }
 //! ```
 //!
-//! An SQL statement in the field `sql` may take the place of most others. A declaration with
-//! `rules` has a form of its own: its topic gets the alerts of another derived topic.
+//! An SQL statement in the field `sql` can replace most other fields. A declaration with `rules` is
+//! a separate form: its topic receives the alerts that are raised on another derived topic.
 //!
 //! The structs here define the format. The JSON Schema for editors is generated from them,
 //! including the doc comments.
@@ -72,7 +72,7 @@ pub const DECLARATION_BYTES_MAX: usize = 256 * 1024;
 /// protocol.
 pub const JOB_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Stands for a duration that never ends.
+/// The value that represents an infinite duration.
 pub const NEVER_MS: i64 = i64::MAX;
 /// The default of `time.idle_timeout`, in milliseconds.
 pub const IDLE_TIMEOUT_MS: i64 = 10_000;
@@ -84,9 +84,9 @@ pub const FORGET_AFTER_MS: i64 = 86_400_000;
 pub const COLUMNS_MAX: usize = 100;
 /// The greatest `parallelism`. Each task of a stage writes to every task of the next.
 pub const PARALLELISM_MAX: i32 = 64;
-/// See `CHAIN_JOBS_MAX`.
+/// The most jobs to follow in a chain of derived topics, since earlier releases accepted cycles.
 pub const CHAIN_JOBS_MAX: u32 = 16;
-/// The event times that need no mapping.
+/// The keywords that `time` accepts instead of a mapping.
 pub const TIMES: [&str; 3] = ["record", "append", "processing"];
 
 /// A derived topic: aggregates, joined records or pattern matches that the broker computes from
@@ -259,7 +259,7 @@ pub struct Declaration {
     pub state_format: StateFormat,
 }
 
-/// A query that has been lowered already.
+/// An ad hoc query that is already lowered, so it can be declared again without parsing.
 pub trait Redeclare: Debug + Send + Sync + RefUnwindSafe {
     /// The query's declaration with the [`bindings`] of this job.
     fn declare(self: Arc<Self>, job: &StoredJob) -> Result<Declaration, Vec<Diagnostic>>;
@@ -310,9 +310,9 @@ pub struct Time {
 /// A clock that gives a record its event time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clock {
-    /// The broker's, when it stores the record.
+    /// The broker's clock, when it stores the record.
     Append,
-    /// The job's, when it reads the record.
+    /// The job's clock, when it reads the record.
     Processing,
 }
 
@@ -341,11 +341,11 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The fields, as messages name them.
+    /// The names of the two limits in messages.
     pub const STATE: &str = "limits.state_per_partition";
     pub const GROUPS: &str = "limits.groups_per_partition";
 
-    /// The higher of each two limits.
+    /// The maximum of each limit. A limit is `None` if it is `None` on either side.
     pub fn max(self, other: Limits) -> Limits {
         let higher = |one: Option<usize>, other: Option<usize>| Some(one?.max(other?));
         Limits {
@@ -356,7 +356,7 @@ impl Limits {
 }
 
 impl Column {
-    /// Advice for a column that has the name of another.
+    /// The hint for a column whose name clashes with another column's.
     pub fn advice_on_clash(&self) -> String {
         let expression = &self.expression.text;
         format!("name one of them: 'other_name: {expression}', or AS other_name in SQL")
@@ -380,12 +380,13 @@ impl Default for Time {
 }
 
 impl Declaration {
-    /// See [`bindings::Bindings::revises_rows`].
+    /// True if [`bindings::Bindings::revises_rows`] is set, and `allowed_lateness` is not a
+    /// duration.
     pub fn revises_rows(&self) -> bool {
         self.bindings.revises_rows && self.lateness != DeclaredLateness::Duration
     }
 
-    /// Begins the compilation of the job's expressions.
+    /// Creates the context for compiling the job's expressions.
     pub fn compilation(&self) -> Compilation {
         let mut compilation = Compilation::begin();
         compilation.has_level_34_state = !self.state_format.has_level_35_defaults();
@@ -415,15 +416,15 @@ impl Declaration {
         own.filter(|_| self.tree.is_none()).chain(of_tree)
     }
 
-    /// The patterns of source topics. Until they are [bound](bindings), each stands among the
-    /// [`Declaration::sources`] as one topic that need not exist.
+    /// The patterns of source topics. Until they are [bound](bindings), each appears in
+    /// [`Declaration::sources`] as one placeholder topic, which need not exist.
     pub fn topic_patterns(&self) -> Vec<&str> {
         let scans = self.tree.iter().flat_map(|tree| tree.root.scans());
         let patterns = scans.filter_map(|scan| scan.topic_pattern.as_ref());
         patterns.map(|pattern| pattern.text.as_str()).collect()
     }
 
-    /// True if this source stands for one of the [`Declaration::topic_patterns`].
+    /// True if `source` is the placeholder for one of the [`Declaration::topic_patterns`].
     pub fn is_topic_pattern(&self, source: &str) -> bool {
         let mut patterns = self.topic_patterns().into_iter();
         patterns.any(|pattern| crate::logical::Scan::placeholder(pattern) == source)
@@ -434,7 +435,7 @@ impl Declaration {
         self.window.is_none() && self.select.is_none() && self.rules.is_empty()
     }
 
-    /// The windows of the joins with `same window`.
+    /// The job's window, if any join uses `same window`.
     pub fn join_window(&self) -> Option<&Window> {
         let has_any = self.join.iter().any(|it| it.within == Within::SameWindow);
         self.window.as_ref().filter(|_| has_any)
@@ -455,10 +456,12 @@ impl Declaration {
         self.state_format.is_legacy()
     }
 
-    /// An error of the [`Scalar`](crate::expression::Scalar) at `place`.
+    /// Converts a compile error of the [`Scalar`](crate::expression::Scalar) at `place` to a
+    /// diagnostic.
     pub fn error(&self, place: &Text, field: &str, error: CompileError) -> Diagnostic {
         let (line, column) = match (error.line, error.column) {
-            // No expression begins a file, so this error is about the whole expression.
+            // (1, 1) means no position, as no expression starts a file. Point at the whole
+            // expression.
             (1, 1) => place.place_at(0),
             in_file => in_file,
         };
@@ -523,7 +526,7 @@ pub mod schema {
     use schemars::{Schema, SchemaGenerator, json_schema};
     use serde_json::json;
 
-    /// Declares what the forms of a declaration need.
+    /// Adds the required fields for each form of a declaration, and the fields from `steps`.
     pub(super) fn forms(schema: &mut Schema) {
         schema.insert("required".to_string(), json!([]));
         schema.insert(
@@ -551,7 +554,8 @@ pub mod schema {
         );
     }
 
-    /// The fields that become a part of the logical plan, and of no struct.
+    /// The schemas of `distinct` and `top`, which go into the logical plan and have no struct
+    /// field.
     fn steps(columns: &serde_json::Value) -> [(String, serde_json::Value); 2] {
         let columns = |description: &str| json!({ "anyOf": [{ "type": "string" }, columns], "description": description });
         let distinct = json!({

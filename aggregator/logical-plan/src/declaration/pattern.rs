@@ -13,11 +13,11 @@ pub const PARTIAL_MATCHES_MAX: usize = 1_000;
 /// A sequence of events to look for among the records of each key.
 #[derive(Clone, Debug)]
 pub struct Pattern {
-    /// The place of the pattern in its file.
+    /// The position of the pattern in its file.
     pub place: Text,
     pub by: Vec<Column>,
     pub sequence: Vec<Step>,
-    /// All events of a match are less than this after its first one.
+    /// The time limit of a match, measured from its first event (exclusive).
     pub within_ms: Option<i64>,
     /// True if no other events of the key may lie between those of a match.
     pub is_strict: bool,
@@ -30,17 +30,17 @@ pub struct Pattern {
 pub struct Step {
     pub name: String,
     pub condition: Text,
-    /// `None` for an event that must not come.
+    /// `None` for a negated step, whose event must not occur.
     pub quantifier: Option<Quantifier>,
 }
 
-/// How many events a step takes.
+/// How many events a step matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quantifier {
     pub min: u32,
     /// `u32::MAX` if there is no bound.
     pub max: u32,
-    /// True if the step takes as few as it can.
+    /// True if the step matches as few events as possible.
     pub is_reluctant: bool,
 }
 
@@ -100,7 +100,7 @@ pub fn schema(generator: &mut SchemaGenerator) -> Schema {
     by.insert("description".into(), description.into());
     json_schema!({
         "type": "object",
-        // The second form stands beside `sql`.
+        // With `sql`, the query defines the pattern, and only `max_partial_matches` may be set.
         "anyOf": [
             { "required": ["sequence"] },
             { "propertyNames": { "const": "max_partial_matches" } },

@@ -1,5 +1,5 @@
-//! Removes credentials from the options of a pasted Flink script. Jobs never use them, and whoever
-//! may describe a topic sees its declaration.
+//! Removes credentials from the options of a pasted Flink script. Jobs never use them, and anyone
+//! who may describe a topic can read its declaration.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -8,11 +8,12 @@ use regex::{Captures, Regex};
 
 const NAME: &str = r"[\w.-]*(?:(?:password|jaas|secret|token|user[.-]info)[\w.-]*|[.-]key)";
 
-/// The quotes are doubled if the script is a single-quoted YAML string.
+/// Matches an option with a credential. Its quotes are doubled within a single-quoted YAML string.
 static OPTION: LazyLock<Regex> = LazyLock::new(|| {
     let option = |q| format!(r"({q}{NAME}{q}\s*=\s*{q})((?:[^']|{q}{q})*)({q})");
     let url = r"(\.url'+\s*=\s*'+\w+://)([^/@']*@)()";
-    // After `||`, the same tokens are the end of a comparison.
+    // The first alternative skips a string after `||`, where `'…' = '…'` ends a comparison and is
+    // not an option.
     let pattern = format!(
         r"(?i)\|\|\s*'[^']*'()()()|{}|{}|{url}",
         option("''"),
@@ -21,8 +22,8 @@ static OPTION: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&pattern).expect("a valid pattern")
 });
 
-/// The text with empty values in place of credentials. It works on the text alone, so it also
-/// covers comments and scripts that do not parse. Lines keep their numbers.
+/// Replaces credentials with empty values, keeping the line numbers. It works on the raw text, so
+/// it also covers comments and scripts that do not parse.
 pub fn without_secrets(text: &str) -> Cow<'_, str> {
     OPTION.replace_all(text, |found: &Captures<'_>| {
         let (whole, [before, secret, after]) = found.extract();

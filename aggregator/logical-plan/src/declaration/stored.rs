@@ -9,15 +9,16 @@ use serde::{Deserialize, Serialize};
 use super::bindings::Bindings;
 use super::secrets::without_secrets;
 
-/// A declaration with all that the cluster has decided about it.
+/// A declaration with the bindings and the state format that the cluster has chosen for it.
 #[derive(Clone, Debug, Default)]
 pub struct StoredJob {
     /// The declaration as its author wrote it, without credentials.
     pub text: Arc<str>,
     pub bindings: Bindings,
     pub state_format: StateFormat,
-    /// False if it is serialized as a text with comments, which brokers of `metadata.version` 34
-    /// can read; see [`crate::migrate`]. Two jobs that differ only in this are equal.
+    /// True if the job is serialized as a record, and false if as a text with comments, which
+    /// brokers of `metadata.version` 34 can read; see [`crate::migrate`]. Equality ignores this
+    /// field.
     pub is_record: bool,
 }
 
@@ -84,10 +85,10 @@ impl<T: AsRef<str> + ?Sized> From<&T> for StoredJob {
 }
 
 /// The layout of a job's state: which operators it has, and what their slots hold. A version keeps
-/// its layout until it moves to the current one.
+/// its layout until it is migrated to the current one.
 ///
-/// Add no format for a corrected value, which applies to running jobs too. A changed layout comes
-/// with a conversion of the state.
+/// Do not add a format for a fix to a computed value, since such fixes apply to running jobs too. A
+/// changed layout needs a conversion of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StateFormat(pub u8);
 
@@ -96,7 +97,8 @@ impl StateFormat {
     pub const LEGACY: StateFormat = StateFormat(1);
     pub const LEVEL_32: StateFormat = StateFormat(2);
     pub const BOUND_NAMES: StateFormat = StateFormat(3);
-    /// The last one that brokers of `metadata.version` 34 can run. Older jobs move up to it.
+    /// The newest format that brokers of `metadata.version` 34 can run. Older jobs are migrated to
+    /// it.
     pub const LEVEL_34: StateFormat = StateFormat(4);
     pub const CURRENT: StateFormat = StateFormat(5);
 
@@ -104,19 +106,20 @@ impl StateFormat {
         self == StateFormat::LEGACY
     }
 
-    /// False if names and expressions are matched by their spelling.
+    /// True if names are bound to columns. Older formats match names and expressions by their text.
     pub fn binds_names(self) -> bool {
         self > StateFormat::LEVEL_32
     }
 
-    /// False if operators compare event times in whole milliseconds, and need one in each row.
+    /// True if event times are compared with their full precision. Older formats compare whole
+    /// milliseconds, and need an event time in each row.
     pub fn has_exact_times(self) -> bool {
         self > StateFormat::BOUND_NAMES
     }
 
-    /// False if the state has numeric texts in alphabetical order, one series for a counter without
-    /// names, windows in UTC beside `time.time_zone`, and upserts in the order of reading. Such a
-    /// job also appends the records of a compacted topic.
+    /// True if the job has the defaults of `metadata.version` 35. Older formats order numeric texts
+    /// alphabetically, treat a counter without series names as one series, use UTC windows despite
+    /// `time.time_zone`, apply upserts in read order, and read a compacted topic as append-only.
     pub fn has_level_35_defaults(self) -> bool {
         self > StateFormat::LEVEL_34
     }

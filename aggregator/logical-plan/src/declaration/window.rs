@@ -6,16 +6,16 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::json;
 use streamgauge_aggregates::window::{Length, WindowAssigner};
 
-/// How many windows may hold the same record.
+/// The most windows that may contain the same record.
 pub const OVERLAP_MAX: i64 = 100_000;
 
-/// The windows.
+/// The window definition of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Window {
     pub kind: WindowKind,
-    /// How far the windows are shifted from where they would begin.
+    /// The offset by which the window boundaries are shifted.
     pub offset_ms: i64,
-    /// Whose calendar and clock the windows follow. `None` means UTC.
+    /// The time zone whose calendar and clock the windows follow. `None` means UTC.
     pub time_zone: Option<String>,
 }
 
@@ -29,7 +29,7 @@ pub enum WindowKind {
 }
 
 impl Window {
-    /// `None` if there are no such windows, for instance if the offset is too large.
+    /// Builds the window assigner. `None` if the settings are invalid, such as too large an offset.
     pub fn assigner(&self) -> Option<WindowAssigner> {
         let (size, every, is_cumulative) = match self.kind {
             WindowKind::Tumbling { size } => (size, size, false),
@@ -43,7 +43,8 @@ impl Window {
         let time_zone = self.time_zone.as_deref().unwrap_or("UTC");
         let starts = if is_cumulative { size } else { every };
         let are_months = |length| matches!(length, Length::Months(_));
-        // In UTC, all days have 24 hours. Weeks still have to begin on Monday.
+        // In UTC all days have 24 hours, so fixed-length windows suffice. Months still need the
+        // calendar, and so do weeks, which begin on Monday.
         let is_fixed = time_zone == "UTC"
             && !matches!(starts, Length::Weeks(_))
             && !are_months(size)
@@ -60,7 +61,7 @@ impl Window {
 }
 
 impl Window {
-    /// The windows in words.
+    /// A description of the windows, such as `hopping 5m every 1m`.
     pub fn text(&self) -> String {
         let length = |length| match length {
             Length::Time(milliseconds) => duration_text(milliseconds),
@@ -103,7 +104,7 @@ pub fn duration_text(milliseconds: i64) -> String {
     )
 }
 
-/// One object for each kind of windows, so that editors offer only what belongs together.
+/// The JSON Schema of `window`. It has one object per kind, so editors offer only matching fields.
 pub fn schema(_: &mut SchemaGenerator) -> Schema {
     let text = |description: &str| json!({ "type": "string", "description": description });
     let offset =

@@ -2,7 +2,7 @@
 
 use crate::logical::{Operator, Relation, quoted};
 
-/// The form in which a query was given. Advice names only what that form can express.
+/// The form in which a query was written. Hints suggest only what that form can express.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Form {
     #[default]
@@ -11,9 +11,9 @@ pub enum Form {
     SqlInYaml,
     /// A file of SQL.
     Script,
-    /// `apply -e`.
+    /// A statement passed to `apply -e`.
     Statement,
-    /// An ad hoc query, whose format is an option.
+    /// An ad hoc query, whose record format is given as an option.
     Query,
     /// An ad hoc query that declares its tables.
     ScriptQuery,
@@ -26,23 +26,24 @@ impl Form {
     }
 }
 
-/// The facts about the text of a job that its plan has lost.
+/// Details of how a job was written that its plan does not retain.
 #[derive(Clone, Debug, Default)]
 pub struct Wording {
     pub form: Form,
     /// True if the declaration has the field `time`.
     pub has_time_field: bool,
-    /// The inputs of a flat query that declare their records as appended.
+    /// The indexes of the inputs of a flat query that explicitly declare the changelog mode
+    /// `append`.
     pub appended: Vec<usize>,
     /// True if a field or an option gives the bound on out-of-orderness.
     pub has_bound_field: bool,
     /// The columns of the WATERMARK clauses, unless a field or an option overrides their bound.
     pub watermark_columns: Vec<String>,
-    /// The names that stand for a table at the beginning of a path.
+    /// The table names and aliases, which act as qualifiers at the start of a path.
     pub tables: Vec<String>,
-    /// The names of window bounds that stand in quotes, and so are meant as fields.
+    /// The window bound names that are written in quotes, and so refer to record fields.
     pub quoted_bounds: Vec<&'static str>,
-    /// The words without quotes that begin with `_`, as the names of metadata do.
+    /// The unquoted words that begin with `_`, like the names of metadata columns.
     pub underscored: Vec<String>,
     /// The line and the column of each aggregation that has HAVING.
     pub having: Vec<(usize, usize)>,
@@ -69,8 +70,8 @@ impl Wording {
     }
 }
 
-/// The aggregation whose HAVING this relation applies. The WHERE of an outer query has the
-/// projection of its subquery below it.
+/// The aggregation whose HAVING this relation applies, if any. An outer query's WHERE does not
+/// match, because the subquery's projection lies between it and the aggregation.
 fn with_having(relation: &Relation) -> Option<&Relation> {
     match (&relation.operator, &relation.inputs[..]) {
         (Operator::Aggregate(aggregate), _) => aggregate.having.as_ref().map(|_| relation),

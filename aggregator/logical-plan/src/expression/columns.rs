@@ -1,8 +1,8 @@
 //! Evaluation over a block of records at once.
 //!
 //! Comparisons, logic and simple arithmetic over fields and literals are loops over columns. Any
-//! other expression is evaluated as usual, over a row that is filled from the columns. A cell is
-//! either what `evaluate.rs` gives for the record, or no value.
+//! other expression is evaluated row by row, with rows filled from the columns. Each result cell
+//! either equals what `evaluate.rs` returns for the record, or is undecided.
 
 use std::borrow::Cow;
 
@@ -14,10 +14,10 @@ use streamgauge_formats::decode::{Field, Row};
 use super::evaluate::{Comparing, EQUAL, compare};
 use super::{Arithmetic, CastTarget, Comparison, Expression, Node, TimeForm};
 
-/// A cell for each record of a block. Only those of records that count have a meaning.
+/// One cell per record of a block. A cell is valid only if its record's outcome is `Counts`.
 pub type Column<'c> = Cow<'c, [Cell]>;
 
-/// Bits, so that logic needs no branches. Neither bit is SQL's UNKNOWN.
+/// A truth value as two bits, so that logic needs no branches. With neither set, it is UNKNOWN.
 type Truth = u8;
 const UNKNOWN: Truth = 0;
 const FALSE: Truth = 1;
@@ -25,7 +25,7 @@ const TRUE: Truth = 2;
 const UNDECIDED: Truth = 3;
 
 impl Expression {
-    /// See [`Expression::evaluate`].
+    /// Like [`Expression::evaluate`], for each record of a block.
     pub fn values<'c>(&self, block: &mut Block<'c>) -> Column<'c> {
         values(&self.node, block)
             .unwrap_or_else(|| self.by_rows(block, |expression, row| expression.evaluate(row).ok()))
@@ -50,7 +50,8 @@ impl Expression {
         cells.iter().map(presence).collect()
     }
 
-    /// Applies [`Expression::evaluate_predicate`] to the outcomes.
+    /// Evaluates [`Expression::evaluate_predicate`] for each record, and updates the block's
+    /// outcomes.
     pub fn filter(&self, block: &mut Block<'_>) {
         const OUTCOMES: [Outcome; 4] = [
             Outcome::Filtered,
@@ -111,7 +112,8 @@ impl Expression {
                     false => heap.field(cell)?,
                 };
             }
-            // An odd value is counted when its record is read by itself.
+            // If evaluation counted a bad value, leave the cell undecided. The value is counted
+            // when the record is read again on its own.
             let value = evaluate(self, &row);
             let is_odd = row.take_counts();
             Some(block.heaps.computed.put_value(&value.filter(|_| !is_odd)?))
@@ -122,7 +124,7 @@ impl Expression {
     }
 }
 
-/// `None` if the node needs rows.
+/// Evaluates a node over whole columns. `None` if it must be evaluated row by row.
 fn values<'c>(node: &Node, block: &mut Block<'c>) -> Option<Column<'c>> {
     Some(match node {
         Node::Field { slot, .. } => block.fields.get(*slot)?.clone(),
@@ -185,7 +187,8 @@ fn values<'c>(node: &Node, block: &mut Block<'c>) -> Option<Column<'c>> {
     })
 }
 
-/// `None` unless the operands and the result are NULL or short exact numbers.
+/// Applies `operator` to two cells. `None` unless they and the result are NULL or short exact
+/// numbers.
 #[inline]
 fn computed(operator: Arithmetic, left: &Cell, right: &Cell) -> Option<Cell> {
     const SCALE_MAX: u32 = 18;
@@ -211,7 +214,7 @@ fn computed(operator: Arithmetic, left: &Cell, right: &Cell) -> Option<Cell> {
     (scale <= SCALE_MAX).then(|| Cell::of_number(mantissa, scale))
 }
 
-/// `None` if the node needs rows.
+/// Evaluates a condition over whole columns. `None` if it must be evaluated row by row.
 fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
     Some(match node {
         Node::Field { .. } | Node::Literal(_) => {
@@ -288,7 +291,8 @@ fn negated_if(is_negated: bool, mut truths: Vec<Truth>) -> Vec<Truth> {
     truths
 }
 
-/// AND or OR. The first part that is absorbing or undecided gives the result.
+/// Evaluates AND (`absorbing` is FALSE) or OR (TRUE). For each record, the first part that is
+/// absorbing or undecided gives the result.
 fn junction(
     absorbing: Truth,
     mut parts: impl Iterator<Item = Option<Vec<Truth>>>,
@@ -330,7 +334,7 @@ fn compared(
     let any = |left| compare_any(how, [left, &right], operands, &block.heaps);
     let by_order = [-1, 0, 1].map(|order| of_bool(how.0.holds(order.cmp(&0))));
     let [less, equal, greater] = by_order;
-    // Times of different spellings can be equal.
+    // Do not compare a time literal by its bytes: equal times can be written differently.
     let is_time = matches!(literal, Value::String(text) if read_instant(text).is_some());
     if let Some(wanted) = block.heaps.text(&right)
         && less == greater
@@ -347,7 +351,8 @@ fn compared(
         });
         return Some(truths.collect());
     }
-    // By the scale of a cell: its factor, and the literal at their common scale.
+    // For each scale that a cell may have: the factor that brings it to a common scale with the
+    // literal, and the literal's mantissa at that scale.
     let scaled: [_; 8] = std::array::from_fn(|of_cell| {
         let (mantissa, scale) = right.number()?;
         let common = scale.max(of_cell as u32);
@@ -382,7 +387,7 @@ fn compare_any(
 }
 
 impl Node {
-    /// Passes this node and all below it to `see`.
+    /// Calls `see` for this node and all its descendants.
     pub fn visit<'n>(&'n self, see: &mut dyn FnMut(&'n Node)) {
         see(self);
         let mut visit = |node: &'n Node| node.visit(see);

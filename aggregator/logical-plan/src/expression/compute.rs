@@ -95,7 +95,8 @@ pub(super) fn time_difference<'r>(later: &Value<'_>, earlier: &Value<'_>) -> Opt
     ))
 }
 
-/// Over results, zero is no divisor even for doubles, so that a ratio is NULL and not infinite.
+/// Fails for a zero divisor, even of doubles, so that a ratio over results is NULL and not
+/// infinite.
 pub(super) fn check_divisor(
     operator: Arithmetic,
     left: &Value<'_>,
@@ -126,7 +127,7 @@ fn no_number(subject: &str, value: &Value<'_>) -> EvaluationError {
     error(subject, format!("needs a number, got {found}"))
 }
 
-/// The decimal that stands for a value in a cast. Fraction digits beyond the 38th are rounded.
+/// Converts a value to a decimal for a cast. Fraction digits beyond the 38th are rounded.
 fn exact(value: &Value<'_>) -> Option<Decimal> {
     match value {
         Value::String(text) => exact(&read_number(text)?),
@@ -138,14 +139,14 @@ fn exact(value: &Value<'_>) -> Option<Decimal> {
     }
 }
 
-/// The whole number that stands for a value in a cast. This cuts towards zero, as in Flink.
+/// Converts a value to a whole number for a cast, truncating towards zero as in Flink.
 fn truncated(value: &Value<'_>) -> Option<i64> {
     exact(value)?.truncate(0).to_i64()
 }
 
 pub(super) fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, EvaluationError> {
     let fail = |value: &Value<'_>, name: &str| {
-        // Without the value itself, so that reasons can be counted.
+        // Omit the value from the message, so that equal reasons can be counted together.
         error(
             "CAST",
             format!("{} is not {name}", value.name_as_no_number()),
@@ -199,7 +200,7 @@ pub(super) fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, Ev
     })
 }
 
-/// Flink also takes numbers, and more words than `true` and `false`.
+/// Casts a value to a boolean. As in Flink, numbers and words such as `yes` and `n` are accepted.
 fn truth(value: &Value<'_>) -> Option<bool> {
     const WORDS: [&str; 10] = ["true", "false", "t", "f", "yes", "no", "y", "n", "1", "0"];
     match value {

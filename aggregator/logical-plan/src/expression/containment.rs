@@ -1,8 +1,8 @@
 //! A join condition that holds if a value of the left row lies in a range of the right row:
 //! `ip_in_subnet(l.ip, r.cidr)`, `l.x BETWEEN r.low AND r.high`, or the same as two inequalities.
 //!
-//! Values and bounds become 128-bit ordinals, in an order that agrees with theirs. Different values
-//! may have the same ordinal, so an index of ordinals only finds candidates for the condition.
+//! Values and bounds are mapped to 128-bit ordinals that preserve their order. Different values may
+//! have the same ordinal, so an index of ordinals only finds candidates for the condition.
 
 use std::net::IpAddr;
 
@@ -25,7 +25,7 @@ pub enum Bounds {
     Between(Expression, Expression),
 }
 
-/// The kinds of value that can be compared with each other. State has their numbers.
+/// A kind of mutually comparable values. The discriminants are stored in job state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Domain {
     Ipv4,
@@ -51,13 +51,13 @@ pub struct Point {
 }
 
 impl Containment {
-    /// Finds one among the parts of a condition. `side_of` gives 0 for a node that reads only the
-    /// left row, and 1 for one that reads only the right row.
+    /// Finds a range condition among the conjuncts `parts`. `side_of` returns 0 for a node that
+    /// reads only the left row, and 1 for one that reads only the right row.
     pub fn find(parts: &[&Expression], side_of: impl Fn(&Node) -> Option<usize>) -> Option<Self> {
         let is_pair =
             |left: &Node, right: &Node| side_of(left) == Some(0) && side_of(right) == Some(1);
         let of = |node: &Node| Expression::of_node(node.clone());
-        // Each is a lesser and a greater operand.
+        // The inequalities found so far, as pairs of the lesser and the greater operand.
         let mut orders = Vec::<(&Node, &Node)>::new();
         for part in parts {
             use Comparison::{Greater, GreaterOrEqual, Less, LessOrEqual};
@@ -100,7 +100,7 @@ impl Containment {
         }
     }
 
-    /// The range of a right row. `None` if it has no values.
+    /// The range of a right row. `None` if the range is empty or has a NULL bound.
     #[inline]
     pub fn interval(&self, row: &Row<'_>) -> Result<Option<Interval>, String> {
         let (low, high) = match &self.bounds {
@@ -125,7 +125,7 @@ impl Containment {
         }
     }
 
-    /// The value of a left row. `None` if it is in no range.
+    /// The point that a left row looks up. `None` if its value cannot be in any range, as for NULL.
     pub fn point(&self, row: &Row<'_>) -> Result<Option<Point>, String> {
         let value = evaluate(&self.value, row)?;
         let point = match (&self.bounds, &value) {
@@ -142,8 +142,9 @@ impl Containment {
         }
     }
 
-    /// Takes the place of a [`Containment::point`] if all ranges are of other domains. An epoch
-    /// number is then a time, and a text the number that it spells, as in any comparison.
+    /// Like [`Containment::point`], but converts the value to the domain `ranges`. Used if no range
+    /// has the value's own domain. As in any comparison, an epoch number becomes a time, and a text
+    /// a number.
     #[inline]
     pub fn converted(&self, row: &Row<'_>, ranges: Domain) -> Result<Option<Point>, String> {
         let value = evaluate(&self.value, row)?;
@@ -203,7 +204,7 @@ fn evaluate<'r>(expression: &'r Expression, row: &'r Row<'_>) -> Result<Value<'r
     (expression.evaluate(row)).map_err(|error| format!("on: {error}"))
 }
 
-/// An error, unless the job takes bad values for NULL.
+/// Returns `reason` as an error, or `None` if the job turns bad values into NULL.
 fn failed<T>(reason: &str, row: &Row<'_>) -> Result<Option<T>, String> {
     match row.tolerate(&reason) {
         true => Ok(None),
@@ -212,7 +213,7 @@ fn failed<T>(reason: &str, row: &Row<'_>) -> Result<Option<T>, String> {
 }
 
 fn number_point(number: f64) -> Point {
-    // The sum turns a negative zero into zero.
+    // Adding 0.0 turns a negative zero into zero.
     let bits = (number + 0.0).to_bits();
     Point {
         domain: Domain::Number,
@@ -241,7 +242,7 @@ fn address_point(address: IpAddr) -> Point {
 
 fn subnet_interval(text: &str) -> Option<Interval> {
     let (network, bits) = read_subnet(text)?;
-    // Only a subnet within the mapped addresses has IPv4 addresses.
+    // The subnet is IPv4 only if it lies within the IPv4-mapped range, with a prefix of 96 or more.
     let Point { domain, ordinal } = match bits >= u128::BITS - u32::BITS {
         true => address_point(network.to_canonical()),
         false => address_point(network),
@@ -273,7 +274,8 @@ impl Interval {
         })
     }
 
-    /// The [buckets](Point::bucket) of the values that it may have, also after a conversion.
+    /// The [buckets](Point::bucket) of all values that may match this range, also after a
+    /// conversion.
     pub fn buckets(self) -> impl Iterator<Item = u8> {
         let (own, of_texts) = match bucket_bits(self.domain) {
             Some(bits) => (
@@ -288,15 +290,16 @@ impl Interval {
 }
 
 impl Point {
-    /// The key under which a lookup is remembered. Neighbouring values share it, so that a changed
-    /// range concerns few keys.
+    /// The key under which a lookup of this point is stored. Neighbouring values share a bucket, so
+    /// that a changed range affects few keys.
     #[inline]
     pub fn bucket(self) -> u8 {
         bucket_bits(self.domain).map_or(0, |bits| (self.ordinal >> bits) as u8)
     }
 }
 
-/// A bucket has a /24, a /48, or numbers with six equal digits. Times and texts have one bucket.
+/// The number of low ordinal bits that one bucket spans: a /24, a /48, or numbers that share about
+/// six digits. `None` for times and texts, which have a single bucket.
 fn bucket_bits(domain: Domain) -> Option<u32> {
     match domain {
         Domain::Ipv4 => Some(8),

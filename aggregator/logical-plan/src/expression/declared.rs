@@ -1,5 +1,6 @@
-//! The types of expressions, as far as results depend on them: integers are divided as integers, an
-//! array, a map or a row is a value, and times of different origins are converted where they meet.
+//! Infers the types of expressions where they affect results: integers use integer division, an
+//! array, a map or a row counts as one value, and times of different types are converted when they
+//! are combined.
 
 use streamgauge_aggregates::accumulator::combined::Combination;
 use streamgauge_aggregates::accumulator::{AggregateFunction, Statistic};
@@ -15,7 +16,8 @@ impl Expression {
         self.node.declared_type()
     }
 
-    /// Like [`Expression::declared_type`], for a column that may be united with others.
+    /// Like [`Expression::declared_type`], for a column that may be part of a union. Unless
+    /// `is_untyped`, a NULL literal has the type `Null`, which adapts to the other parts.
     pub fn column_type(&self, is_untyped: bool) -> DeclaredType {
         match self.node.is_null_literal() && !is_untyped {
             true => DeclaredType::Null,
@@ -25,7 +27,7 @@ impl Expression {
 }
 
 impl Node {
-    /// True for a STRING, an array of them, and what is computed from either.
+    /// True for a STRING, an array of STRING, or an expression computed from either.
     pub fn is_declared_text(&self) -> bool {
         match self {
             Node::Case {
@@ -118,7 +120,7 @@ fn type_of_all<'n>(nodes: impl IntoIterator<Item = &'n Node>) -> DeclaredType {
     common_type(values.map(Node::declared_type))
 }
 
-/// The type of a value that has any one of these types, and is not converted.
+/// The type of a value that may have any of `types` and is not converted, or `Unknown`.
 pub(crate) fn common_type(types: impl IntoIterator<Item = DeclaredType>) -> DeclaredType {
     use DeclaredType::{Double, Unknown};
     let types = types.into_iter().filter(|it| *it != DeclaredType::Null);
@@ -140,7 +142,7 @@ pub(crate) fn mixed_type(types: Vec<DeclaredType>) -> DeclaredType {
     }
 }
 
-/// True for two times that differ at most in their precision.
+/// True for two time types that differ at most in their precision.
 fn are_like_times(one: &DeclaredType, other: &DeclaredType) -> bool {
     std::mem::discriminant(one) == std::mem::discriminant(other)
         && TimeForm::of(one).is_some_and(|form| Some(form) == TimeForm::of(other))
@@ -171,8 +173,8 @@ pub fn aggregate_type(
 }
 
 impl TimeForm {
-    /// The form in which equal values of a type have equal bytes. `None` unless it is a date or a
-    /// timestamp.
+    /// The canonical form for a date or timestamp type, in which equal values have equal bytes.
+    /// `None` for any other type.
     pub fn of(declared: &DeclaredType) -> Option<TimeForm> {
         match declared {
             DeclaredType::Date => Some(TimeForm::Date),
@@ -183,8 +185,8 @@ impl TimeForm {
         }
     }
 
-    /// The form that values of these types get if they share a column. `None` if none is a time, or
-    /// if all are declared alike: those stay as they were read.
+    /// The form to which values of these types are converted if they share a column. `None` if none
+    /// is a time type, or if all are declared alike, so that no conversion is needed.
     pub fn of_mix(types: &[DeclaredType]) -> Option<TimeForm> {
         let types = Vec::from_iter(types.iter().filter(|it| **it != DeclaredType::Null));
         let first = types.first()?;
@@ -194,7 +196,7 @@ impl TimeForm {
         form.filter(|_| types.len() > 1 && !are_as_read)
     }
 
-    /// The type that values of these types have in this form.
+    /// The type of values of `types` after their conversion to this form.
     pub fn type_of(self, types: impl IntoIterator<Item = DeclaredType>) -> DeclaredType {
         let digits = types.into_iter().filter_map(|it| it.digits()).max();
         let (has_zone, digits) = (false, digits.unwrap_or(3));
@@ -211,8 +213,8 @@ impl TimeForm {
     }
 }
 
-/// True for an average that a query over declared tables truncates. Its accumulator is exact, so
-/// whoever reads the result must cast it.
+/// True for an average of integers, which a query over declared tables truncates. The accumulator
+/// is exact, so the caller must cast its result.
 pub fn is_integer_average(function: AggregateFunction, argument: Option<&Expression>) -> bool {
     matches!(
         function,

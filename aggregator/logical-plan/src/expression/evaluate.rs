@@ -12,21 +12,20 @@ use super::compute::{arithmetic, cast, check_divisor};
 use super::function::{ARGUMENTS_MAX, Arguments, Body, Call, MOD, append_text};
 use super::{Arithmetic, Comparison, EvaluationError, Expression, LikePattern, LikeStep, Node};
 
-/// Ends the reason of a failed conversion.
+/// The suffix of the message that reports a failed lenient conversion.
 pub const GAVE_NULL: &str = "gave NULL";
 
 const THROUGH: &str = "the path leads through";
 
 impl Expression {
-    /// The value for a row. Text borrows from the row or the expression wherever it can.
+    /// Evaluates the expression for a row. Strings borrow from the row or expression if possible.
     #[inline]
     pub fn evaluate<'r>(&'r self, row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
         row.held_bytes.set(0);
         evaluate(&self.node, row)
     }
 
-    /// Passes the value for a row to `look`, by reference where it lies in the row or the
-    /// expression.
+    /// Evaluates the expression and passes the value to `look`, without copying a field or literal.
     #[inline]
     pub fn look<T>(
         &self,
@@ -39,15 +38,15 @@ impl Expression {
         }
     }
 
-    /// The result of a predicate: TRUE passes, FALSE and NULL do not.
+    /// Evaluates a predicate. Returns true for TRUE, and false for FALSE and NULL.
     #[inline]
     pub fn evaluate_predicate(&self, row: &Row<'_>) -> Result<bool, EvaluationError> {
         row.held_bytes.set(0);
         Ok(truth(&self.node, row)? == Some(true))
     }
 
-    /// Like [`Expression::evaluate_predicate`]. With `ends_at_null`, a part of an `AND` that is
-    /// NULL keeps the parts after it from failing.
+    /// Like [`Expression::evaluate_predicate`]. With `ends_at_null`, an `AND` short-circuits at a
+    /// NULL operand, so later operands cannot raise an error.
     #[inline]
     pub fn passes(&self, row: &Row<'_>, ends_at_null: bool) -> Result<bool, EvaluationError> {
         fn holds(node: &Node, row: &Row<'_>) -> Result<bool, EvaluationError> {
@@ -65,8 +64,8 @@ impl Expression {
         holds(&self.node, row)
     }
 
-    /// True if the value is not NULL. Objects and arrays count as present, although they have no
-    /// value of their own.
+    /// True if the value is not NULL. Objects and arrays are present, although they are not
+    /// scalars.
     #[inline]
     pub fn is_present(&self, row: &Row<'_>) -> Result<bool, EvaluationError> {
         row.held_bytes.set(0);
@@ -80,7 +79,7 @@ impl EvaluationError {
         self.subject == "THROW_IF"
     }
 
-    /// True if a path does not fit the record, whatever its values are.
+    /// True if a field path does not match the record's structure, as opposed to a bad value.
     #[inline]
     pub fn is_of_path(&self) -> bool {
         self.reason.starts_with(THROUGH)
@@ -94,9 +93,9 @@ pub(super) fn error(subject: &str, reason: impl Into<String>) -> EvaluationError
     }
 }
 
-/// Over a result, what cannot be computed is NULL (see [`Row::errors_are_null`]). So it is over a
-/// record with `from.bad_values: null`. Both are counted. This is applied to each node, so that
-/// one part of a condition cannot decide the whole.
+/// Replaces an evaluation error by `null` and counts it, if the row is an aggregation result (see
+/// [`Row::errors_are_null`]) or a record with `from.bad_values: null`. This applies per node, so
+/// that an error in one operand does not decide a whole condition.
 fn or_null<T>(
     result: Result<T, EvaluationError>,
     null: T,
@@ -111,9 +110,11 @@ fn or_null<T>(
 fn evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
     let held = row.held_bytes.get();
     let mut value = try_evaluate(node, row);
-    // The operands are dropped. The caller holds the value while it evaluates its other operands.
+    // Release the bytes of the operands, which have been dropped. The result is counted below,
+    // since the caller holds it while evaluating its other operands.
     row.held_bytes.set(held);
-    // A move of the whole result would wait for the narrower stores that have just written it.
+    // Rebuild an integer result. Moving the whole value would stall the CPU on the narrower stores
+    // that have just written it.
     if let Ok(Value::Int(number)) = value {
         return Ok(Value::Int(number));
     }
@@ -132,7 +133,7 @@ fn evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evaluatio
     or_null(value, Value::Null, row)
 }
 
-/// Counts the bytes of a computed text, unless they exceed the limit.
+/// Adds the bytes of a computed string to `held_bytes`. Fails if that would exceed the limit.
 fn hold(bytes: usize, row: &Row<'_>) -> Result<(), EvaluationError> {
     let held = row.held_bytes.get().saturating_add(bytes as u64);
     if held > ROW_BYTES_MAX as u64 {
@@ -163,7 +164,7 @@ fn concat<'v>(
     Ok(Value::String(Cow::Owned(text)))
 }
 
-/// `||` of two values that are not NULL.
+/// Evaluates `||` for two non-NULL values, which may be arrays or strings.
 fn concat_any(call: &Arguments<'_, '_>, row: &Row<'_>) -> Result<Value<'static>, EvaluationError> {
     if call.concatenates_arrays() {
         return call.concatenated_arrays();
@@ -172,7 +173,8 @@ fn concat_any(call: &Arguments<'_, '_>, row: &Row<'_>) -> Result<Value<'static>,
     let parts = operands.enumerate().map(|(at, operand)| {
         match (call.typed_text(at), operand) {
             (Some(text), _) => text,
-            // A field that is no single value is an error beside a text.
+            // Evaluate the field as a scalar, which fails: an array or object field cannot be
+            // concatenated with a string.
             (None, (Value::List(_) | Value::Object(_), Node::Nested(field))) => {
                 evaluate(field, row).map(Value::into_owned)
             }
@@ -182,7 +184,7 @@ fn concat_any(call: &Arguments<'_, '_>, row: &Row<'_>) -> Result<Value<'static>,
     concat(parts, row)
 }
 
-/// The value of a field or a literal, where it lies.
+/// Borrows the value of a field or a literal. `None` if the node must be evaluated.
 #[inline]
 fn in_place<'r>(node: &'r Node, row: &'r Row<'_>) -> Option<&'r Value<'r>> {
     let field = match node {
@@ -196,8 +198,7 @@ fn in_place<'r>(node: &'r Node, row: &'r Row<'_>) -> Option<&'r Value<'r>> {
     }
 }
 
-/// The value of a node that is only looked at. Fields and literals, which most operands are, stay
-/// where they lie.
+/// Evaluates a read-only operand. Fields and literals, the most common operands, are borrowed.
 #[inline]
 fn operand<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Cow<'r, Value<'r>>, EvaluationError> {
     match in_place(node, row) {
@@ -288,7 +289,7 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
     })
 }
 
-/// Counts a value that a lenient conversion makes NULL. A blank text loses nothing.
+/// Counts a failed lenient conversion and returns NULL. Blank strings are not counted.
 #[cold]
 fn unconverted(function: &str, value: &Value<'_>, row: &Row<'_>) -> Value<'static> {
     if !value.to_text().trim().is_empty() {
@@ -302,7 +303,7 @@ fn unconverted(function: &str, value: &Value<'_>, row: &Row<'_>) -> Value<'stati
 fn first_not_null<'r>(nodes: &'r [Node], row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
     let before = row.unconverted.count.get();
     for node in nodes {
-        // A failed conversion is expected where it has a fallback.
+        // Do not count failed conversions in earlier arguments, since they have a fallback.
         row.unconverted.count.set(before);
         let value = evaluate(node, row)?;
         if !value.is_null() {
@@ -312,7 +313,8 @@ fn first_not_null<'r>(nodes: &'r [Node], row: &'r Row<'_>) -> Result<Value<'r>, 
     Ok(Value::Null)
 }
 
-/// A timestamp has the static type of a string, so a function that rejects it gets its text.
+/// Converts the timestamps among `values` to strings, to retry a function that rejected them: their
+/// static type is string. `None` if there are no timestamps.
 #[cold]
 fn timestamps_as_text<'r>(values: &[Value<'r>]) -> Option<Vec<Value<'r>>> {
     let is_timestamp = |value: &Value<'_>| matches!(value, Value::Timestamp(_));
@@ -323,8 +325,8 @@ fn timestamps_as_text<'r>(values: &[Value<'r>]) -> Option<Vec<Value<'r>>> {
     values.iter().any(is_timestamp).then(|| converted.collect())
 }
 
-/// Evaluates up to `N` arguments onto the stack, and applies the function to them. Inlined, the
-/// largest array would be part of every frame of the recursion.
+/// Evaluates up to `N` arguments onto the stack, and applies the function to them. Never inlined,
+/// since the largest array would then be part of every frame of the recursion.
 #[inline(never)]
 fn apply<'r, const N: usize>(
     call: &'r Call,
@@ -357,7 +359,7 @@ fn apply<'r, const N: usize>(
         Body::ConcatAny => concat_any(&arguments, row),
         Body::Values(compute) if !strict.any(Value::is_null) => {
             let value = compute(&arguments);
-            // See `evaluate`.
+            // Rebuild an integer result to avoid a CPU stall, as in `evaluate`.
             if let Ok(Value::Int(number)) = value {
                 return Ok(Value::Int(number));
             }
@@ -415,8 +417,8 @@ fn not_single(name: &str, kind: &str) -> EvaluationError {
     error(name, format!("is {kind}, not a single value"))
 }
 
-/// The result of the first branch of a CASE whose condition is true, or whose value equals that of
-/// the operand. Without such a branch, the result of ELSE.
+/// Selects the result node of a CASE: from the first branch whose condition is true or whose value
+/// equals the operand, and otherwise from ELSE.
 fn chosen<'n>(
     operand: Option<&Node>,
     branches: &'n [(Node, Node)],
@@ -436,7 +438,7 @@ fn chosen<'n>(
     Ok(otherwise)
 }
 
-/// A truth value: `None` is SQL's UNKNOWN.
+/// Evaluates a condition. `None` is SQL's UNKNOWN.
 fn truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError> {
     let held = row.held_bytes.get();
     let truth = try_truth(node, row);
@@ -560,14 +562,14 @@ fn junction(
     Ok(result)
 }
 
-/// Objects and arrays are not NULL, and neither is a number with too many digits.
+/// Evaluates `IS NULL`. Objects, arrays and numbers with too many digits are not NULL.
 fn is_null(node: &Node, row: &Row<'_>) -> Result<bool, EvaluationError> {
     if let Some(Field::Object | Field::Array | Field::Nested(_) | Field::NumberOutOfRange(_)) =
         field_of(node, row)
     {
         return Ok(false);
     }
-    // An aggregate with a FILTER is compiled to a CASE.
+    // Apply the same rule to the chosen branch, since an aggregate's FILTER compiles to a CASE.
     if let Node::Case {
         operand,
         branches,
@@ -577,20 +579,20 @@ fn is_null(node: &Node, row: &Row<'_>) -> Result<bool, EvaluationError> {
         let result = chosen(operand.as_deref(), branches, otherwise, row)?;
         return is_null(result, row);
     }
-    // A query that tests a conversion expects it to fail.
+    // Do not count a failed conversion here: a query that tests it for NULL expects failures.
     let before = row.unconverted.count.get();
     let is_null = operand(node, row)?.is_null();
     row.unconverted.count.set(before);
     Ok(is_null)
 }
 
-/// A comparison with the flag of [`Node::Compare`].
+/// A comparison operator, and whether a number compared with a time is read as an epoch time.
 pub(super) type Comparing = (Comparison, bool);
 
-/// The comparison of IN and of CASE.
+/// The equality that IN and CASE use.
 pub(super) const EQUAL: Comparing = (Comparison::Equal, false);
 
-/// Compares a value that is already computed with the second operand.
+/// Evaluates the second operand and compares `left`, which is already computed, with it.
 fn compare_with(
     how: Comparing,
     left: &Value<'_>,
@@ -615,7 +617,7 @@ pub(super) fn compare(
             _ => None,
         });
     }
-    // Texts are equal only if their spellings are.
+    // Compare numeric strings as numbers only for ordering. For equality, their text must match.
     if comparison.holds(Ordering::Less) != comparison.holds(Ordering::Greater)
         && let Some(order) = left.compare_numeric_texts(right)
         && !operands.into_iter().any(Node::is_declared_text)
@@ -652,14 +654,14 @@ impl Comparison {
     }
 }
 
-/// The form in which ILIKE compares a character.
+/// Folds a character to lower case for ILIKE.
 pub fn lower(letter: char) -> char {
     letter.to_lowercase().next().unwrap_or(letter)
 }
 
 impl LikePattern {
-    /// Matches greedily, and goes back only to the last `%`. There is no recursion, and the time is
-    /// at most proportional to text length times pattern length.
+    /// Matches greedily, and backtracks only to the last `%`. There is no recursion, and the time
+    /// is at most proportional to text length times pattern length.
     pub fn matches(&self, text: &str) -> bool {
         let steps = &self.0;
         let (mut at, mut rest) = (0, text.chars());
@@ -686,11 +688,12 @@ impl LikePattern {
                     if from.next().is_none() {
                         return false;
                     }
-                    // A search for the next character is many times as fast as a try at each.
+                    // Search for the pattern's next character: much faster than retrying at each
+                    // position.
                     let text = from.as_str();
                     let found = match steps.get(*step) {
                         Some(LikeStep::Char(wanted)) => text.find(*wanted),
-                        // The lower case of a letter outside ASCII can be within it.
+                        // Also stop at non-ASCII letters, since their lower case can be ASCII.
                         Some(LikeStep::Caseless(wanted)) => text.bytes().position(|byte| {
                             !byte.is_ascii() || char::from(byte.to_ascii_lowercase()) == *wanted
                         }),

@@ -1,4 +1,4 @@
-//! Finds the expressions that releases up to 0.1.6 computed otherwise with the legacy planner.
+//! Detects expressions that releases up to 0.1.6 evaluated differently under the legacy planner.
 
 use streamgauge_common::value::Value;
 
@@ -6,8 +6,8 @@ use super::function::{Constant, LENGTH};
 use super::{Arithmetic, CastTarget, Expression, Node, TimeForm};
 
 impl Expression {
-    /// True if those releases may have given another value for some row. A row for which they
-    /// failed does not count, since it has left nothing in the state.
+    /// True if releases up to 0.1.6 may have computed a different value for some row. Rows on which
+    /// they failed do not count, since these left nothing in the state.
     pub fn is_corrected(&self) -> bool {
         has_part(&self.node, is_corrected)
     }
@@ -19,7 +19,7 @@ fn is_corrected(node: &Node) -> bool {
         Node::Cast(_, CastTarget::Time(form), _) => *form != TimeForm::Sortable,
         // TRY_CAST gave NULL for most spellings of a boolean.
         Node::Cast(_, CastTarget::Truth, is_lenient) => *is_lenient,
-        // The results of most calls were not known to be integers.
+        // Those releases did not type most call results as integers, so division did not truncate.
         Node::Arithmetic(Arithmetic::DivideIntegers, ..) => has_part(node, is_call),
         Node::Call(call) => {
             let converts = |it: &Constant| matches!(it, Constant::TimeForm(_) | Constant::Type(_));
@@ -31,7 +31,7 @@ fn is_corrected(node: &Node) -> bool {
                     "regexp_replace" => {
                         call.constants.len() > 1 && call.arguments.iter().any(names_group)
                     }
-                    // These compared and sorted times as texts.
+                    // Those releases compared and sorted times in arrays as strings.
                     "array_sort" | "array_min" | "array_max" => true,
                     _ => {
                         *call.function == LENGTH && matches!(call.arguments[..], [Node::Nested(_)])

@@ -2,16 +2,16 @@
 
 use super::{Arithmetic, Expression, Node};
 
-/// The functions with which a query says that a value may be NULL.
+/// Calls whose presence in the SQL text shows that a NULL value is intended for some rows.
 const CONDITIONAL_CALLS: [&str; 2] = ["IF(", "HISTOGRAM_"];
 
 impl Expression {
-    /// The slots of the fields that it reads.
+    /// The slots of the fields that the expression reads.
     pub fn slots(&self) -> Vec<usize> {
         slots_of(&self.node)
     }
 
-    /// True if it is written to be NULL for some rows, as by FILTER or CASE.
+    /// True if the expression is meant to be NULL for some rows, as with FILTER or CASE.
     pub fn is_conditional(&self) -> bool {
         let text = self.text().to_uppercase();
         let mut found = CONDITIONAL_CALLS.iter().any(|call| text.contains(call));
@@ -20,7 +20,8 @@ impl Expression {
         found
     }
 
-    /// The slots of the fields in its divisors. Over results, a divisor of 0 gives NULL.
+    /// The slots of the fields used in divisors. Over aggregation results, dividing by 0 gives
+    /// NULL.
     pub fn divisor_slots(&self) -> Vec<usize> {
         let mut slots = Vec::new();
         self.node.visit(&mut |node| {

@@ -1,4 +1,4 @@
-//! The literals of a long `IN` list, prepared so that a test takes no longer than in a short one.
+//! The literals of a long `IN` list as a hash set, for lookups in constant time.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use streamgauge_common::value::{Value, read_instant};
 
 use super::Node;
 
-/// Fewer literals are compared one by one as quickly.
+/// The minimum list length for a hash set. Shorter lists are as fast to search linearly.
 const LITERALS_MIN: usize = 5;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -17,7 +17,8 @@ pub enum LiteralSet {
 }
 
 impl LiteralSet {
-    /// `None` unless all items are integers, or all are texts that equal no other spelling.
+    /// Builds the set for a long list of integers, or of strings. `None` for other lists, or if a
+    /// string is a time, which can equal a differently written string.
     pub fn of(list: &[Node]) -> Option<LiteralSet> {
         let texts = list.iter().map(|item| match item {
             Node::Literal(Value::String(text)) if read_instant(text).is_none() => {
@@ -35,7 +36,8 @@ impl LiteralSet {
         (of_texts.map(LiteralSet::Texts)).or_else(|| of_integers().map(LiteralSet::Integers))
     }
 
-    /// The truth value of IN. `None` if the value has to be compared with each literal.
+    /// Evaluates IN by a lookup, with `Some(None)` for UNKNOWN. `None` if the caller must compare
+    /// the value with each literal instead.
     #[inline]
     pub fn contains(&self, value: &Value<'_>) -> Option<Option<bool>> {
         Some(match (self, value) {

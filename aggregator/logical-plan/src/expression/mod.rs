@@ -8,11 +8,10 @@
 //! quotes, such a name is an ordinary field.
 //!
 //! NULL follows SQL's three-valued logic. Numbers are exact: `/` divides decimals (`5 / 2` is
-//! `2.5`, because JSON does not distinguish `5` from `5.0`). A text that spells a number is that
-//! number wherever only a number makes sense, and texts that spell times are compared as instants.
-//! Any other value of the wrong type is an error that makes the record bad, unless
-//! `from.bad_values` makes it NULL. Over the tables that a script declares, integers are a type of
-//! their own: see `declared.rs`.
+//! `2.5`, because JSON does not distinguish `5` from `5.0`). A numeric string is converted wherever
+//! a number is required, and timestamp strings are compared as instants. Any other value of the
+//! wrong type is an error that makes the record bad, unless `from.bad_values` makes it NULL. In the
+//! tables that a script declares, integers are a separate type: see `declared.rs`.
 //!
 //! The same language serves for expressions over the columns of a result
 //! ([`compile_over_results`]).
@@ -70,7 +69,7 @@ pub use streamgauge_common::expr::source::{
     EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, EXPRESSION_TOKENS_MAX,
 };
 
-/// The window functions that are no aggregates. The SQL front end takes them out of expressions.
+/// The non-aggregate window functions. The SQL front end extracts them from expressions.
 pub const WINDOW_FUNCTIONS: [&str; 9] = [
     "row_number",
     "rank",
@@ -131,12 +130,12 @@ impl Expression {
         }
     }
 
-    /// True if both always give the same value. Their texts may differ.
+    /// True if both compile to the same tree, and so give the same value. Their SQL may differ.
     pub fn is_same(&self, other: &Expression) -> bool {
         self.node == other.node
     }
 
-    /// The record's value as a whole.
+    /// An expression that reads the record's whole value.
     pub fn whole_value() -> Expression {
         Expression {
             node: Node::WholeValue,
@@ -145,7 +144,7 @@ impl Expression {
         }
     }
 
-    /// An expression that nobody has written.
+    /// Wraps a generated node as an expression without SQL text.
     #[inline]
     pub fn of_node(node: Node) -> Expression {
         Expression {
@@ -155,9 +154,9 @@ impl Expression {
         }
     }
 
-    /// What the first comparison in a condition is about: its left side, or the right one if the
-    /// left one is a constant. Those of fields before `first_slot` count only if there are no
-    /// others. `None` if there is no comparison.
+    /// The subject of the first comparison in a condition: its left operand, or the right one if
+    /// the left is a literal. Fields in slots below `first_slot` are chosen only if there is no
+    /// other subject. `None` if there is no comparison.
     #[inline]
     pub fn compared(&self, first_slot: usize) -> Option<Expression> {
         let is_wanted = |node: &Node| match node {
@@ -177,13 +176,13 @@ impl Expression {
         }
     }
 
-    /// If a condition does nothing but compare a field with a number by size: the field, whether
-    /// the condition holds above the number, and the number.
+    /// For a threshold condition such as `x > 5`: the field name, whether the condition holds above
+    /// the threshold, and the threshold. `None` for any other expression.
     pub fn limit(&self) -> Option<(&str, bool, f64)> {
         self.node.limit()
     }
 
-    /// The first [limit](Expression::limit) on a field among the parts that AND and OR connect.
+    /// The first [threshold](Expression::limit) on `field` among the operands of AND and OR.
     pub fn limit_on(&self, field: &str) -> Option<(bool, f64)> {
         let mut open = vec![&self.node];
         while let Some(node) = open.pop() {
@@ -196,7 +195,7 @@ impl Expression {
         None
     }
 
-    /// True if a condition cannot turn false while its fields follow their trends.
+    /// True if the condition, once true, stays true while each slot changes only as `trend` allows.
     pub fn stays_true(&self, trend: &dyn Fn(usize) -> Option<Trend>) -> bool {
         let trend_of = |node: &Node| match node {
             Node::Field { slot, .. } => trend(*slot),
@@ -228,7 +227,7 @@ impl Expression {
         true
     }
 
-    /// Returns an error if the expression is known to be no number.
+    /// Returns an error if the static type shows that the expression is not a number.
     pub fn must_be_number(&self) -> Result<(), CompileError> {
         match self.static_type {
             StaticType::Number | StaticType::Unknown => Ok(()),
@@ -239,7 +238,7 @@ impl Expression {
         }
     }
 
-    /// Returns an error if the expression is known to be no condition.
+    /// Returns an error if the static type shows that the expression is not a boolean.
     pub fn must_be_condition(&self) -> Result<(), CompileError> {
         match self.static_type {
             StaticType::Boolean | StaticType::Unknown => Ok(()),
@@ -251,7 +250,7 @@ impl Expression {
     }
 }
 
-/// The only way in which a value can change.
+/// The direction in which a value can change over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trend {
     Constant,
@@ -284,7 +283,7 @@ pub enum Comparison {
 pub enum Arithmetic {
     Add,
     Subtract,
-    /// Subtraction that also takes two times.
+    /// Subtraction whose operands may also be two times.
     Difference,
     Multiply,
     Divide,
@@ -300,9 +299,9 @@ pub enum CastTarget {
     Decimal(Option<u32>),
     Double,
     String,
-    /// Takes what Flink casts to a BOOLEAN.
+    /// A cast to BOOLEAN that accepts the same values as Flink's.
     Truth,
-    /// Only the compiler adds this. A value that is no time stays as it is.
+    /// A time conversion that only the compiler adds. Values that are not times are unchanged.
     Time(TimeForm),
     SmallInt,
     TinyInt,
@@ -320,12 +319,12 @@ pub enum Node {
         name: Box<str>,
         declared: DeclaredType,
     },
-    /// A field into which a function looks, so that an object or a list is a value.
+    /// A field that is read as a whole, so that it may also evaluate to an object or a list.
     Nested(Box<Node>),
-    /// The job's time field, as the timestamp that the job reads in it.
+    /// The job's time field, parsed into a timestamp in the same way as the event time.
     EventTime(Box<Node>, TimeField),
     Key,
-    /// The record's value, as it is.
+    /// The record's whole value, as a string or bytes.
     WholeValue,
     Timestamp,
     Partition,
@@ -338,12 +337,12 @@ pub enum Node {
     Compare(Comparison, Box<Node>, Box<Node>),
     /// `IS NULL`, or `IS NOT NULL` if the flag is true.
     IsNull(Box<Node>, bool),
-    /// `IS [NOT] TRUE/FALSE`: the truth value asked for, and whether it is negated.
+    /// `IS [NOT] TRUE/FALSE`: the operand, the expected truth value, and whether it is negated.
     IsTruth(Box<Node>, bool, bool),
     InList {
         needle: Box<Node>,
         list: Vec<Node>,
-        /// Stands for `list`.
+        /// A hash set of the literals in `list`, for faster lookups.
         set: Option<literal_set::LiteralSet>,
         negated: bool,
     },
@@ -362,8 +361,8 @@ pub enum Node {
     Negate(Box<Node>),
     Concat(Vec<Node>),
     Case {
-        /// The value that the branches compare with theirs. Without it, the branches begin with
-        /// conditions.
+        /// The `x` of `CASE x WHEN …`, which is compared with each branch's value. If `None`, each
+        /// branch has a condition instead.
         operand: Option<Box<Node>>,
         branches: Vec<(Node, Node)>,
         otherwise: Box<Node>,
@@ -381,7 +380,7 @@ impl Node {
         }
     }
 
-    /// The node without the conversion of times that the compiler may have put around it.
+    /// The node without the time conversion that the compiler may have wrapped it in.
     #[inline]
     pub fn as_written(&self) -> &Node {
         match self {
@@ -390,7 +389,7 @@ impl Node {
         }
     }
 
-    /// True if its values are [`Value::Timestamp`] or NULL.
+    /// True if the node always evaluates to a [`Value::Timestamp`] or NULL.
     fn is_timestamp(&self) -> bool {
         match self {
             Node::Call(call) => {

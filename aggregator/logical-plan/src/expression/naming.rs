@@ -1,4 +1,4 @@
-//! Gives the columns that an expression reads their types.
+//! Resolves the column names in an expression to columns and their types.
 
 use streamgauge_common::column::ColumnId;
 use streamgauge_common::expr::ColumnName;
@@ -13,8 +13,8 @@ use super::{Node, Scalar, StaticType};
 use crate::declaration::{Declaration, Text};
 use crate::expression::time_field::time_fields_of;
 
-/// The expression of a computed column, unless that is being compiled: there, the name stands
-/// for the record's field.
+/// The input, name and definition of the computed column that `column` refers to. `None` within
+/// that column's own expression, where the name refers to the record's field.
 pub fn computed_column(naming: &Naming, column: &FlowColumn) -> Option<(usize, String, Computed)> {
     let (FlowColumn::Of(input, Origin::Path(path)), false) = (column, naming.keeps_computed) else {
         return None;
@@ -30,14 +30,15 @@ pub fn computed_column(naming: &Naming, column: &FlowColumn) -> Option<(usize, S
     (!is_expanding).then(|| (*input, name.clone(), found.clone()))
 }
 
-/// The column that an expression reads, with its type. A name outside a plan is looked up here.
+/// Resolves a name to its column and static type. An unbound name, from outside a plan, is looked
+/// up in `naming`.
 pub fn read_column(
     naming: &mut Naming,
     name: &ColumnName,
 ) -> Result<(FlowColumn, StaticType), String> {
     use Metadata::{Offset, Partition, Timestamp, Topic};
     let ColumnId { column, step } = match &name.binding.column {
-        // A record has no event time before its scan has read it, so `_time` is a field there.
+        // A scan has not yet assigned an event time, so there `_time` is an ordinary field.
         Some(ColumnId {
             column: FlowColumn::Of(_, Origin::EventTime),
             ..
@@ -52,7 +53,8 @@ pub fn read_column(
         }
         None => naming.look_up(name)?,
     };
-    // The fields of a computed column are of the step that names the column.
+    // Do not record a pattern step for the fields inside a computed column: they belong to the step
+    // that references that column.
     if !is_proctime(&name.path) && naming.expanding.is_empty() {
         naming.used_steps.insert(step);
     }
@@ -67,13 +69,14 @@ pub fn read_column(
     Ok((column, static_type))
 }
 
-/// True if the texts of a sort key or of `min` and `max` are ordered as the numbers that they
-/// spell. Over declared tables, all texts are of the type STRING.
+/// True if a sort key, or the argument of `min` or `max`, orders numeric strings as numbers. Never
+/// for declared tables, where all strings have the type STRING.
 pub fn orders_numbers(naming: &Naming, key: &Node) -> bool {
     !naming.compilation.has_level_34_state && !naming.has_types() && !key.is_declared_text()
 }
 
-/// Lets expressions read times as the job and its planner do.
+/// Adds the job's time fields and planner version to `naming`, so that expressions parse times as
+/// the job does.
 pub fn with_time_fields(naming: Naming, declaration: &Declaration) -> Naming {
     Naming {
         time_fields: time_fields_of(declaration),
@@ -82,7 +85,7 @@ pub fn with_time_fields(naming: Naming, declaration: &Declaration) -> Naming {
     }
 }
 
-/// A message in which the columns that the planner has named are what the query has in their place.
+/// Replaces planner-generated column names in a message by the SQL constructs they represent.
 pub(crate) fn without_own_names(message: &str) -> String {
     let is_number = |text: &str| text.parse::<u32>().is_ok();
     let is_subquery = |name: &str| {

@@ -8,7 +8,7 @@ use streamgauge_formats::decode::naming::{Naming, TimeField};
 use crate::declaration::{Declaration, Within};
 use crate::event_time::{EventTime, TimeSource};
 
-/// Those of all inputs whose event time is a plain field.
+/// The time fields of all inputs whose event time is a plain field.
 pub fn time_fields_of(declaration: &Declaration) -> Vec<TimeField> {
     let (time, alias) = (
         &declaration.time_source(),

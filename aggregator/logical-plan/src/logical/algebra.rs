@@ -1,4 +1,4 @@
-//! The properties that follow from a formula: how its values fold, and their unit.
+//! Properties derived from a formula: how several of its results can be combined, and their unit.
 
 use streamgauge_aggregates::accumulator::AggregateFunction::{
     Count, CountDistinct, Increase, Max, Min, Rate, Sum,
@@ -11,7 +11,7 @@ use crate::logical::formula::{Aggregated, Formula, Operation, is_number};
 const ROUNDED: &str = "computed from rounded values";
 const SKIPS_NULLS: &str = "inexact if a result is NULL";
 
-/// An exact way to make one value of several.
+/// An exact way to combine several values into one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fold {
     Sum,
@@ -19,11 +19,11 @@ pub enum Fold {
     Max,
 }
 
-/// The quantities that add up over the results that are combined.
+/// Which quantities are additive across the results being combined.
 #[derive(Clone, Copy)]
 pub struct Across {
     pub adds_records: bool,
-    /// The steps of counters.
+    /// True if each step of a counter belongs to one of the results, so that increases add up.
     pub adds_steps: bool,
     pub adds_rates: bool,
 }
@@ -36,7 +36,7 @@ impl Across {
     };
 }
 
-/// How the values of a formula give its value for all their records.
+/// How to combine several results of a formula into its value over all their records.
 #[derive(Clone, Copy)]
 pub struct Folding<'f> {
     pub way: Way<'f>,
@@ -48,7 +48,7 @@ pub enum Way<'f> {
     Fold(Fold),
     Mean {
         weight: &'f Formula,
-        /// True if a result can be NULL although it has weight.
+        /// True if a result can be NULL although its weight is not zero.
         has_gaps: bool,
     },
 }
@@ -97,7 +97,7 @@ impl Formula {
         let is_extreme = matches!(first.way.fold(), Some(Fold::Min | Fold::Max));
         let [left, right] = &operands[..] else {
             return match operation {
-                // Rounding keeps the order.
+                // Rounding preserves order, so a minimum or maximum stays exact.
                 Operation::Round(_) => Some(first.inexact_if(!is_extreme, ROUNDED)),
                 Operation::ZeroIfNull if first.way == Way::Fold(Fold::Sum) => Some(first),
                 _ => None,
@@ -107,7 +107,8 @@ impl Formula {
         if [first.way, second.way] != [Way::Fold(Fold::Sum); 2] {
             return None;
         }
-        // A result that is NULL because of one operand does not tell the other one.
+        // A NULL operand makes the result NULL and hides the other one, so combining may be
+        // inexact.
         let (way, is_exact) = match operation {
             Operation::Add | Operation::Subtract => {
                 (first.way, left.is_never_null() && right.is_never_null())
@@ -130,7 +131,7 @@ impl Formula {
         Some(Folding { way, caveat }.inexact_if(!is_exact, SKIPS_NULLS))
     }
 
-    /// The operand, the factor and the offset, if the last operation is one with a constant.
+    /// Decomposes the outermost operation into `operand * factor + offset`, if it has that form.
     fn linear(&self) -> Option<(&Formula, f64, f64)> {
         use Formula::Number;
         let Formula::Apply(operation, operands) = self else {
@@ -184,10 +185,10 @@ impl Formula {
         }
     }
 
-    /// If this is the share of a part in a whole: its value when the part is the whole.
+    /// The value that represents 100%, such as 1 or 100, if the formula is a share of a whole.
     fn whole(&self) -> Option<f64> {
         if let Some((inner, factor, offset)) = self.bare().linear() {
-            // A share divided by a budget of 0.01 is a burn rate, and no percentage.
+            // A share divided by a budget of 0.01 is a burn rate, not a percentage.
             if factor > 1.0 && matches!(self.bare(), Formula::Apply(Operation::Divide, _)) {
                 return None;
             }
@@ -231,7 +232,7 @@ impl Aggregated {
         self.function == Count && self.argument.is_none()
     }
 
-    /// True also for a sum of ones and zeros.
+    /// True for a count, and for a sum of ones and zeros.
     fn is_count(&self) -> bool {
         let is_bit = |node: &Node| is_number(node, 0.0) || is_number(node, 1.0);
         let has_bits = matches!(&self.argument, Some(Node::Case { branches, otherwise, .. })
@@ -276,7 +277,7 @@ impl Aggregated {
 }
 
 impl Fold {
-    /// NaN stands for no value.
+    /// Combines two values. NaN represents a missing value, and is ignored.
     #[inline]
     pub fn of(self, left: f64, right: f64) -> f64 {
         match self {

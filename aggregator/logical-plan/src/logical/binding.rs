@@ -7,7 +7,8 @@ use crate::declaration::Text;
 use crate::declaration::bindings::Bindings;
 
 impl Relation {
-    /// A pattern without a binding keeps its placeholder.
+    /// Applies `bindings` to all scans, and adapts the operators above them. An unbound topic
+    /// pattern keeps its placeholder.
     pub fn bind(&mut self, bindings: &Bindings) -> Result<(), PlanError> {
         for input in &mut self.inputs {
             input.bind(bindings)?;
@@ -15,17 +16,19 @@ impl Relation {
         let internal = self.internal_names();
         match (&mut self.operator, self.inputs.first_mut()) {
             (Operator::Scan(scan), _) => scan.bind(bindings, &self.place),
-            // These were planned over rows that are never retracted.
+            // OVER and CURRENT_WATERMARK were planned for append-only input, but binding may have
+            // turned it into a changelog.
             (Operator::Over(over), _) if over.order_by.is_none() => self.take_retractions(),
             (Operator::Unnest(it), Some(input)) if matches!(it.elements, Elements::Watermark) => {
                 input.require_append(&self.place, "CURRENT_WATERMARK")
             }
-            // A subquery's distinct rows were planned before its topic was known to be a table.
+            // A subquery's deduplication was planned before its topic was known to be a table, so
+            // it may have to become an aggregation that accepts retractions.
             (Operator::FirstSeen(it), _) if it.by.iter().all(|it| internal.contains(&it.name)) => {
                 self.count_duplicates();
                 Ok(())
             }
-            // So was a DISTINCT or a UNION.
+            // Likewise for a DISTINCT or a UNION over another job's results.
             (Operator::FirstSeen(_), Some(input)) if input.scans().any(|it| it.has_results) => {
                 self.count_duplicates();
                 Ok(())
@@ -36,14 +39,14 @@ impl Relation {
 }
 
 impl Scan {
-    /// Stands for the topics of a pattern until it is bound.
+    /// The placeholder topic name that a scan uses until its topic pattern is bound.
     pub fn placeholder(pattern: &str) -> String {
         let legal = |letter: char| letter.is_ascii_alphanumeric() || "_-".contains(letter);
         let letters = pattern.chars().take(200);
         String::from_iter(letters.map(|letter| if legal(letter) { letter } else { '_' }))
     }
 
-    /// True if the scan has several topics, or may get more.
+    /// True if the scan reads several topics, or has a topic pattern that may match more.
     pub fn has_several_topics(&self) -> bool {
         self.sources.len() > 1 || self.topic_pattern.is_some()
     }

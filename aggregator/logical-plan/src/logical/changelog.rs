@@ -1,5 +1,5 @@
-//! Changelog modes in a plan: which relations take rows back, and what is done about it where an
-//! operator cannot take that.
+//! Changelog modes in a plan: which relations retract rows, and how the plan is adapted for
+//! operators that do not accept retractions.
 
 use super::columns::Source;
 use super::{
@@ -32,13 +32,13 @@ impl Relation {
         }
     }
 
-    /// Ranks the rows. Without a limit, the outer query is to give one.
+    /// Adds a rank operator. If `rank` has no limit, the outer query is expected to set one.
     pub fn ranked(self, mut rank: Rank, place: &Text) -> Relation {
         rank.firing = self.firing_per(&rank.partition_by);
         self.then(Operator::Rank(rank), place)
     }
 
-    /// Adds a column with the rank of each row. Only for a query that ends.
+    /// Adds a column with the rank of each row. Only for bounded queries.
     pub fn numbered(
         self,
         partition_by: Vec<NamedScalar>,
@@ -52,7 +52,7 @@ impl Relation {
         self.then(Operator::Over(over), place)
     }
 
-    /// If the expression is a rank, keeps only the rows up to this one.
+    /// If `expression` is a rank column, limits the operator that computes it to `limit` ranks.
     pub fn limit_rank(&mut self, expression: &Scalar, limit: usize) {
         let column = self.column(expression);
         self.limit(&column, limit);
@@ -67,7 +67,8 @@ impl Relation {
             (Operator::Rank(rank), Source::Here) => {
                 rank.limit = Some(rank.limit.map_or(limit, |known| known.min(limit)));
             }
-            // A top-N keeps only its first rows, and a temporal join can take it for a table.
+            // Turn a limited OVER rank into a top-N, which stores only its first rows and can serve
+            // as the table of a temporal join.
             (Operator::Over(over), Source::Here) if limit <= RANK_MAX => {
                 if let Some(rank) = over.as_rank(limit) {
                     let (name, place) = (self.name.clone(), self.place.clone());
@@ -93,7 +94,8 @@ impl Relation {
         Ok(self.then(Operator::Sort(Vec::new()), time))
     }
 
-    /// Makes this relation wait until its rows are final. `user` is the operator that needs that.
+    /// Makes this relation append-only by emitting rows only once they are final, or fails if that
+    /// is impossible. `user` names the operator that needs this, for the error.
     pub fn require_append(&mut self, place: &Text, user: &str) -> Result<(), PlanError> {
         if !self.updates() {
             return Ok(());
@@ -141,7 +143,7 @@ impl Relation {
         Err(PlanError::new(place, reason, remedy))
     }
 
-    /// Turns a rank that keeps the earliest row of each key into an operator that never revises.
+    /// Turns a rank that keeps the earliest row of each key into an append-only deduplication.
     fn keep_first_seen(&mut self, time: &Scalar, user: &str) -> Result<(), PlanError> {
         let Operator::Rank(rank) = &self.operator else {
             return Ok(());
@@ -157,7 +159,7 @@ impl Relation {
         Ok(())
     }
 
-    /// Makes the choices that depend on the outer queries. Call this when they are complete.
+    /// Finalises the operator choices that depend on outer queries. Call it once those are planned.
     pub fn settle(&mut self) -> Result<(), PlanError> {
         self.inputs.iter_mut().try_for_each(Relation::settle)?;
         self.settle_temporal_filter()?;
@@ -185,7 +187,8 @@ impl Relation {
                     .as_ref()
                     .is_some_and(|window| matches!(window.kind, WindowKind::Session { .. })) =>
             {
-                // Sessions need less state over final rows, but can take retractions.
+                // Make the input append-only if possible. Sessions accept retractions, but need
+                // more state.
                 let mut input = self.inputs[0].clone();
                 if input.require_append(&place, "a session window").is_ok() {
                     self.inputs[0] = input;
@@ -209,7 +212,7 @@ impl Relation {
         }
     }
 
-    /// A rank without a limit is a window function like any other.
+    /// Replaces a rank without a limit by an ordinary OVER window function.
     fn number_rows(&mut self, rank: Rank) -> Result<(), PlanError> {
         let [
             key @ SortKey {
@@ -237,7 +240,7 @@ impl Relation {
 }
 
 impl Over {
-    /// The top-N with the same first rows, if this only sorts and ranks its rows.
+    /// The equivalent top-N for the first `limit` rows, if this OVER only computes a rank.
     fn as_rank(&self, limit: usize) -> Option<Rank> {
         let [(column, OverCall::Number(function))] = self.calls.as_slice() else {
             return None;
@@ -254,7 +257,7 @@ impl Over {
 }
 
 impl Rank {
-    /// The column by which it keeps only the first row of each key, if that is what it does.
+    /// The sort key, if this rank keeps only the first row of each partition in ascending order.
     fn first_by(&self) -> Option<Scalar> {
         let is_single = self.limit == Some(1) && self.function == RankFunction::RowNumber;
         match self.order_by.as_slice() {

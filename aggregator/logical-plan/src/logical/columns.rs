@@ -16,14 +16,14 @@ use crate::expression::CompileError;
 /// A column of a relation, or an expression over its columns.
 #[derive(Clone, Debug)]
 pub enum ColumnRef {
-    /// Of the input with this number in [`Relation::scope`].
+    /// A column of the input with this index in [`Relation::scope`].
     Of(usize, Origin),
     Expression(Scalar),
-    /// The event time of the topic that is the input with this number, as the query spells it.
+    /// The event time of the topic input with this index, and its expression in the query.
     TimeField(usize, Scalar),
 }
 
-/// What operators can rely on in a column.
+/// The time semantics of a column that operators can rely on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     WindowStart,
@@ -32,7 +32,7 @@ pub enum Role {
     ProcessingTime,
 }
 
-/// The operator that makes a column.
+/// Where a column comes from: this operator, or a column of an input.
 pub enum Source {
     Here,
     Input(usize, ColumnRef),
@@ -41,7 +41,7 @@ pub enum Source {
 }
 
 impl ColumnRef {
-    /// The name, if this is a whole column.
+    /// The column's name, if this refers to a top-level column and not to a member of one.
     pub fn name(&self) -> Option<&str> {
         match self {
             ColumnRef::Of(_, Origin::Path(path)) => match path.as_slice() {
@@ -54,7 +54,7 @@ impl ColumnRef {
 }
 
 impl Relation {
-    /// The named inputs that expressions over this relation see. Only joins have several.
+    /// The named inputs visible to expressions over this relation. Joins and UNNEST give several.
     pub fn scope(&self) -> Vec<InputName> {
         let below = || Vec::from_iter(self.inputs.iter().flat_map(Relation::scope));
         let named = |schema| InputName {
@@ -137,7 +137,7 @@ impl Relation {
         }
     }
 
-    /// The meaning of names in expressions over this relation.
+    /// The name resolution context for expressions over this relation.
     pub fn naming(&self) -> Naming {
         Naming::of_scope(self.scope())
     }
@@ -162,7 +162,7 @@ impl Relation {
 
     fn plain_projection(&self) -> Projection {
         let mut naming = self.naming();
-        // See `Naming::is_untyped`.
+        // Compile without type conversions, to find only the columns. See `Naming::is_untyped`.
         (naming.keeps_computed, naming.has_legacy_planner) = (true, true);
         naming.is_for_types = true;
         Projection::with_naming(naming)
@@ -181,7 +181,7 @@ impl Relation {
             .unwrap_or_default()
     }
 
-    /// Like [`Relation::star`], in a plan that is not complete.
+    /// Like [`Relation::star`], but takes the internal names explicitly, for an incomplete plan.
     pub fn star_with(
         &self,
         name: Option<&str>,
@@ -225,7 +225,7 @@ impl Relation {
                 roles.all(|role| role == Some(first)).then_some(first)?
             }
         };
-        // The bounds of a window count only while a row has the time of that window.
+        // A window column keeps its role only while the row still has the time of that window.
         let is_kept = match &self.operator {
             other if role == Role::ProcessingTime => !matches!(other, Operator::Aggregate(_)),
             Operator::Aggregate(aggregate) => {
@@ -261,7 +261,7 @@ impl Relation {
         Some([Role::WindowStart, Role::WindowEnd, Role::WindowTime][at])
     }
 
-    /// Follows a column one step down.
+    /// Traces a column one operator down: to a column of an input, or to this operator itself.
     pub fn source_of(&self, column: &ColumnRef) -> Source {
         let below = || Source::Input(0, column.clone());
         let unless_own = |is_own: bool| if is_own { Source::Here } else { below() };
@@ -311,7 +311,7 @@ impl Relation {
         }
     }
 
-    /// The scans whose record keys a column passes on.
+    /// The scans whose record key this column carries unchanged.
     pub fn scans_of_key(&self, column: &ColumnRef) -> Vec<&Scan> {
         match (self.source_of(column), &self.operator, column) {
             (Source::Input(input, below), ..) => self.inputs[input].scans_of_key(&below),
@@ -343,7 +343,8 @@ impl Relation {
         }
     }
 
-    /// `rest` is the input that has all other columns.
+    /// Traces a column through the output `columns` of a projection or grouping. `rest` is the
+    /// input that supplies any column not listed there.
     fn source_in(&self, columns: &[NamedScalar], rest: Option<&usize>, origin: &Origin) -> Source {
         let (Origin::Path(path), Some(input)) = (origin, self.inputs.first()) else {
             return Source::Input(0, ColumnRef::Of(0, origin.clone()));
@@ -372,7 +373,8 @@ impl Project {
 }
 
 impl JoinBound {
-    /// The interval with the milliseconds in which its open ends lie.
+    /// Widens an interval by one millisecond at each end that is flagged as open, so that it
+    /// includes the millisecond in which that end lies.
     pub fn closed(self, [lower, upper]: [bool; 2]) -> JoinBound {
         match self {
             JoinBound::Interval {

@@ -1,9 +1,9 @@
 //! Rows that come from no topic: VALUES, a SELECT without FROM, and a series.
 //!
-//! They are computed from the only row of [`ONE_ROW_TOPIC`], which a query that ends supplies
-//! itself. Where it can, a join with constant rows becomes an [`Unnest`], which keeps no state and
-//! leaves the times of the other side as they are. Anywhere else, a job computes them from an
-//! *opening row*: the first result of counting the records of one of its topics.
+//! They are computed from the only row of [`ONE_ROW_TOPIC`], which a bounded query supplies itself.
+//! Where possible, a join with constant rows becomes an [`Unnest`], which is stateless and
+//! preserves the event times of the other side. Elsewhere, a job computes them from an *opening
+//! row*: the first result of counting the records of one of its topics.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_formats::decode::naming::Schema;
@@ -15,11 +15,11 @@ use super::{
 };
 use crate::declaration::Text;
 
-/// The source of the rows that an ad hoc query makes without reading a topic. It does not exist.
+/// A virtual single-row topic, from which an ad hoc query computes its constant rows.
 pub const ONE_ROW_TOPIC: &str = "__streamgauge_one_row";
-/// The most rows of VALUES.
+/// The maximum number of rows in VALUES.
 pub const VALUES_MAX: usize = 1_000;
-/// The bound on the text of all expressions that one join gets by writing out its constants.
+/// Limit on the total expression text that inlining constant rows into one join may generate.
 const WRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// A row that an [`Unnest`] joins to each row of its input. Its expressions are over that input.
@@ -36,12 +36,12 @@ pub enum Elements {
     /// The elements of an array, or the entries of a map.
     List(Scalar),
     Rows(Vec<ListedRow>),
-    /// One row, with the watermark at which the input row arrives.
+    /// One row, holding the current watermark at the time that the input row arrives.
     Watermark,
 }
 
 impl Unnest {
-    /// `ordinality` names the column with the number of each row.
+    /// Creates an unnest of listed rows. `ordinality` names the column with each row's number.
     pub fn of_rows(rows: Vec<ListedRow>, columns: Vec<String>, ordinality: &str) -> Unnest {
         Unnest {
             elements: Elements::Rows(rows),
@@ -53,7 +53,8 @@ impl Unnest {
 }
 
 impl Relation {
-    /// One row without columns. `has_types` gives it the arithmetic of declared tables.
+    /// A relation with one row and no columns. With `has_types`, expressions over it use the
+    /// arithmetic of declared tables.
     pub fn one_row(has_types: bool, place: &Text) -> Relation {
         let types = has_types.then(|| ("$none".to_owned(), DeclaredType::BIGINT));
         let scan = Scan {
@@ -82,10 +83,11 @@ impl Relation {
             && self.inputs.iter().all(is_total)
     }
 
-    /// Replaces each [only row](Relation::one_row) by an opening row, unless there is no topic.
+    /// Replaces each [single-row scan](Relation::one_row) by an opening row: the first result of
+    /// counting a topic's records. Does nothing if the plan reads no topic.
     pub fn open_constants(&mut self) {
         let topics = self.all().into_iter().filter(|it| it.inputs.is_empty());
-        // The count of a changelog would keep its rows.
+        // Prefer an append-only topic, since counting a changelog would keep its rows in state.
         let is_changelog =
             |it: &&Relation| it.scans().any(|it| it.changelog != ChangelogMode::Append);
         let topic = topics
@@ -114,14 +116,15 @@ impl Relation {
         });
     }
 
-    /// The opening row of constants that a regular join keeps in its state.
+    /// Finds the opening row of any constant rows that a regular join keeps in its state.
     pub fn stored_constants(&self) -> Option<&Relation> {
         let is_regular = |it: &&Relation| matches!(&it.operator, Operator::Join(it) if it.bound == JoinBound::None);
         let joins = self.all().into_iter().filter(is_regular);
         joins.flat_map(Relation::all).find(|it| it.is_opening_row())
     }
 
-    /// True if [`Relation::with_constants_listed`] can list these rows.
+    /// True if the relation has only constant rows that [`Relation::with_constants_listed`] can
+    /// inline.
     pub fn is_constant(&self) -> bool {
         let mut budget = WRITTEN_BYTES_MAX;
         self.constant_rows(&mut budget).is_some()
@@ -167,7 +170,8 @@ impl Relation {
                 let Elements::Rows(rows) = &unnest.elements else {
                     return None;
                 };
-                // A name would otherwise become a column of the other side.
+                // Reject values that read a column, whose name would resolve to the join's other
+                // side.
                 let mut values = rows.iter().flat_map(|row| &row.values);
                 let is_constant = |it| input.columns_of(it).is_ok_and(|read| read.is_empty());
                 values.all(is_constant).then(|| rows.clone())
@@ -202,8 +206,8 @@ impl Relation {
         }
     }
 
-    /// An expression over this relation once for each row, whose values replace the columns of the
-    /// input with the number `table`.
+    /// Returns a copy of `expression` for each of `rows`, with the columns of input number `table`
+    /// replaced by that row's values. `None` on failure, or if the text exceeds `budget`.
     fn for_each_row(
         &self,
         expression: &Scalar,

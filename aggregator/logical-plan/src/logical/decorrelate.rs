@@ -7,8 +7,8 @@
 //! groups by them, a rank is partitioned by them. The result has the rows of the subquery for every
 //! value in the domain, with a column for each parameter.
 //!
-//! If the subquery only equates each parameter with a value of its own, those values take the place
-//! of the domain, and the outer rows are not read a second time.
+//! If the subquery only equates each parameter with one of its own values, those values replace the
+//! domain, and the outer rows are not read a second time.
 
 use streamgauge_aggregates::accumulator::Accumulator;
 use streamgauge_common::expr::BinaryOperator;
@@ -22,7 +22,7 @@ use super::{
 use crate::declaration::{JoinKind, Text};
 use crate::expression::OUTER_VALUE;
 
-/// Begins the name of a join's right input that has at most one partner for each left row.
+/// The name prefix of a join's right input that has at most one match for each left row.
 pub const APPLIED: &str = "$applied";
 
 /// How a subquery depends on its outer query.
@@ -32,9 +32,9 @@ pub struct Correlation {
     domain: Relation,
     /// True if the subquery reads each parameter only once.
     are_read_once: bool,
-    /// True once the domain is part of the subquery.
+    /// True once the domain (the distinct parameter values) has been joined into the subquery.
     pub has_domain: bool,
-    /// The inputs whose columns for the parameters have got other names.
+    /// The number of join inputs whose parameter columns have been renamed, for unique names.
     renamed: usize,
     place: Text,
 }
@@ -56,7 +56,8 @@ impl Correlation {
         let text = subquery.lines().concat();
         let reads = |parameter: &NamedScalar| text.matches(&quoted(&parameter.name)).count();
         let parameters = Vec::from_iter(parameters.iter().filter(|it| reads(it) > 0).cloned());
-        // The parameters of a query further out are no columns of any input.
+        // Derive the domain from an input of `outer` only if no value is a parameter of a query
+        // further out, since no input has such a column.
         let is_own = |it: &NamedScalar| !it.expression.text.contains(OUTER_VALUE);
         let provider = outer.provider(&parameters);
         let provider = provider.filter(|_| parameters.iter().all(is_own));
@@ -73,7 +74,8 @@ impl Correlation {
         }
     }
 
-    /// Rewrites a subquery that ends with a projection. It gets the [`Correlation::keys`].
+    /// Decorrelates a subquery whose root is a projection, adding the [`Correlation::keys`]
+    /// columns.
     pub fn remove(&mut self, subquery: Relation) -> Result<Relation, PlanError> {
         match self.parameters.is_empty() {
             true => Ok(subquery),
@@ -81,8 +83,8 @@ impl Correlation {
         }
     }
 
-    /// Like [`Correlation::remove`] for an aggregation without groups, except that values without
-    /// input get no row. Whoever joins it must supply [`Scalar::over_no_rows`].
+    /// Like [`Correlation::remove`] for an aggregation without GROUP BY, but parameter values
+    /// without input get no row. The caller must use [`Scalar::over_no_rows`] after joining it.
     pub fn group(&mut self, total: Relation) -> Result<Relation, PlanError> {
         match self.parameters.is_empty() {
             true => Ok(total),
@@ -95,10 +97,10 @@ impl Correlation {
         NamedScalar::passed_on(&self.parameters, &self.place)
     }
 
-    /// The condition on which an outer row finds its rows, whose parameters are in these columns.
+    /// The conditions that join an outer row to the subquery, whose parameters are in `keys`.
     pub fn conditions(&self, keys: &[NamedScalar]) -> Vec<Scalar> {
         let values = self.parameters.iter().map(|it| &it.expression);
-        // Without the domain, the subquery has no rows for NULL.
+        // Plain equality suffices without the domain: the subquery then has no rows for NULL.
         let conditions = values.zip(keys).map(|(value, key)| match self.has_domain {
             true => value.null_safe_equality(&key.expression),
             false => value.binary(BinaryOperator::Eq, &key.expression),
@@ -128,7 +130,7 @@ impl Correlation {
             Operator::Filter(condition) => self.filter(relation.inputs.remove(0), condition),
             Operator::Join(_) => self.join(relation),
             Operator::Union => {
-                // Each part stays a projection, also if it reads no parameter.
+                // Keep each input of the union a projection, even if it reads no parameter.
                 for input in std::mem::take(&mut relation.inputs) {
                     relation.inputs.push(self.partition(input)?.rows);
                 }
@@ -169,13 +171,14 @@ impl Correlation {
         Ok(Keyed { rows, keys })
     }
 
-    /// The conjuncts that read a parameter, and the others.
+    /// Splits a condition into the conjuncts that read a parameter and those that do not.
     fn divide(&self, condition: &Scalar) -> (Vec<Scalar>, Vec<Scalar>) {
         let conjuncts = condition.conjuncts().into_iter();
         conjuncts.partition(|part| self.is_read_by(&part.text))
     }
 
-    /// The value that these conditions equate with each parameter, if nothing else reads any.
+    /// The expression that `conditions` equate with each parameter. `None` if a parameter has no
+    /// such equality, or is also read elsewhere.
     fn substitutes(&self, conditions: &[Scalar]) -> Option<Vec<Scalar>> {
         let equated = |condition: &Scalar, name: &str| {
             let (left, operator, right) = condition.comparison()?;
@@ -202,7 +205,7 @@ impl Correlation {
         let Keyed { rows, keys } = self.push(input)?;
         let named = (self.parameters.iter().zip(&keys))
             .map(|(parameter, key)| NamedScalar::new(&parameter.name, key.clone()));
-        // The key of a result can show a partition's name.
+        // Name partition keys by their SQL text, since the name can appear in a result's key.
         let spelled = keys.iter().map(|it| NamedScalar::new(&it.text, it.clone()));
         match &mut relation.operator {
             Operator::Project(project) => {
@@ -217,7 +220,7 @@ impl Correlation {
                     *number += moved.unwrap_or(0);
                 }
             }
-            // The number of a grouping set must stay the last group.
+            // Prepend the parameters, since the grouping set number must stay the last group key.
             Operator::Aggregate(it) if it.totals.is_empty() => {
                 it.group_by = named.chain(std::mem::take(&mut it.group_by)).collect();
             }
@@ -245,7 +248,8 @@ impl Correlation {
         })
     }
 
-    /// An aggregation without groups has a row even for the values that have no input.
+    /// Decorrelates an aggregation without GROUP BY. It left-joins the groups to the domain, so
+    /// that parameter values without input still get a row.
     fn total(&mut self, total: Relation, columns: &[NamedScalar]) -> Result<Keyed, PlanError> {
         let (name, place) = (total.name.clone(), total.place.clone());
         let mut groups = self.partition(total)?.rows;
@@ -309,8 +313,8 @@ impl Correlation {
         })
     }
 
-    /// Renames the keys of a join's right input, so that the name of a parameter stays unambiguous.
-    /// Returns the condition that they are those of the left input.
+    /// Renames the parameter columns of a join's right input to keep them unambiguous. Returns the
+    /// conditions that they equal the keys of the left input.
     fn same_keys(
         &mut self,
         left: &[Scalar],
@@ -356,7 +360,7 @@ impl Relation {
             && (self.inputs.last()).is_some_and(|right| right.name.starts_with(APPLIED))
     }
 
-    /// A projection to these columns.
+    /// Adds a projection that keeps only these columns.
     pub fn with_only(self, columns: Vec<NamedScalar>, place: &Text) -> Relation {
         let project = Project {
             columns,
@@ -365,7 +369,7 @@ impl Relation {
         self.then(Operator::Project(project), place)
     }
 
-    /// Each combination of these columns once.
+    /// Projects to these columns and removes duplicate rows, like SELECT DISTINCT.
     pub fn distinct_rows(self, columns: Vec<NamedScalar>, place: &Text) -> Relation {
         let by = NamedScalar::passed_on(&columns, place);
         let distinct = Distinct {
@@ -380,7 +384,8 @@ impl Relation {
         distinct.with_only(by, place)
     }
 
-    /// Turns the deduplication of whole rows into an aggregation, if these can be retracted.
+    /// Turns a deduplication of whole rows into a counting aggregation, if its input can retract
+    /// rows.
     pub(super) fn count_duplicates(&mut self) {
         if let (Operator::FirstSeen(distinct), [input]) = (&self.operator, &self.inputs[..])
             && matches!(input.operator, Operator::Project(_) | Operator::Union)
@@ -397,8 +402,8 @@ impl Relation {
         }
     }
 
-    /// Adapts an operator to a regular join that has been put below it. Its rows then come in no
-    /// order, and can be retracted. `keeps_time` says that they still have their times.
+    /// Adapts an operator after a regular join has been inserted below it, which makes its input
+    /// unordered and retractable. `keeps_time` is true if the rows still have their event times.
     pub fn follow_join(&mut self, keeps_time: bool) -> Result<(), PlanError> {
         self.count_duplicates();
         let needs_order = match &mut self.operator {
@@ -425,7 +430,7 @@ impl Relation {
         }
     }
 
-    /// True if the plan alone shows that there is no second row.
+    /// True if the plan guarantees at most one row.
     pub fn has_single_row(&self) -> bool {
         match &self.operator {
             Operator::Project(_) | Operator::Filter(_) => {
@@ -440,9 +445,9 @@ impl Relation {
         }
     }
 
-    /// A part of this relation below its joins and ranks that has all combinations of these values,
-    /// and the values over its columns. A domain may have more than it needs. It must not have
-    /// less, as a second top-N could that breaks ties differently.
+    /// Finds a subplan below this relation's joins and ranks that yields all combinations of
+    /// `values`, and rewrites `values` over its columns. A domain may have extra values, but must
+    /// not miss any, as a second top-N could if it broke ties differently.
     fn provider(&self, values: &[NamedScalar]) -> Option<(&Relation, Vec<NamedScalar>)> {
         let (mut side, mut below) = (None, Vec::new());
         for NamedScalar { name, expression } in values {
@@ -481,14 +486,14 @@ impl Relation {
 }
 
 impl Aggregate {
-    /// True if it has exactly one row.
+    /// True for a global aggregation, which has exactly one row.
     pub fn is_total(&self) -> bool {
         self.group_by.is_empty() && self.window.is_none() && self.having.is_none()
     }
 }
 
 impl NamedScalar {
-    /// The columns that read these ones in the operator above.
+    /// Column references that pass `columns` through the next operator under the same names.
     pub fn passed_on(columns: &[NamedScalar], place: &Text) -> Vec<NamedScalar> {
         let passed =
             |it: &NamedScalar| NamedScalar::new(&it.name, Scalar::column(place, &[&it.name]));
@@ -497,7 +502,7 @@ impl NamedScalar {
 }
 
 impl Scalar {
-    /// The value of this aggregate, from a column that is NULL if the aggregate had no rows.
+    /// Reads this aggregate from `column`, which is NULL if it had no input. A count then gives 0.
     pub fn over_no_rows(&self, column: &Scalar) -> Scalar {
         let call = self.compile_aggregate(&mut Naming::default().for_types());
         let is_count =

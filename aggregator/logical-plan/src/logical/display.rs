@@ -1,4 +1,4 @@
-//! A plan as text: an operator a line, with its inputs indented below it.
+//! Renders a plan as text: one operator per line, with its inputs indented below it.
 
 use super::{
     ChangelogMode, Distribution, Elements, Firing, Frame, JoinBound, NamedScalar, Operator,
@@ -7,7 +7,7 @@ use super::{
 use crate::declaration::window::duration_text as duration;
 
 impl Relation {
-    /// Plans with the same lines compute the same from the same scans.
+    /// Renders the plan as lines. Plans with equal lines give equal results for the same scans.
     pub fn lines(&self) -> Vec<String> {
         let below = self.inputs.iter().flat_map(Relation::lines);
         let mut own = self.line().replace('\n', " ");
@@ -149,7 +149,7 @@ impl RankFunction {
 }
 
 impl OverCall {
-    /// The function with its first argument.
+    /// The call as text, with only its main arguments and without its frame.
     pub fn short_text(&self) -> String {
         match self {
             OverCall::Aggregate { call, .. } => call.text.clone(),
@@ -254,7 +254,7 @@ fn column(NamedScalar { name, expression }: &NamedScalar) -> String {
     }
 }
 
-/// Nothing if the text is empty.
+/// Prefixes `text` with `label`. Returns an empty string if `text` is empty.
 fn part(label: &str, text: String) -> String {
     if text.is_empty() {
         text

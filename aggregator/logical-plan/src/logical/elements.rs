@@ -1,4 +1,4 @@
-//! Traces the list of an UNNEST to its place in the records of a topic.
+//! Traces the list that an UNNEST expands back to a field of a topic's records.
 
 use streamgauge_formats::decode::PathStep;
 use streamgauge_formats::decode::naming::Origin;
@@ -6,7 +6,7 @@ use streamgauge_formats::decode::naming::Origin;
 use super::columns::Source;
 use super::{ColumnRef, Elements, Operator, Relation};
 
-/// A field of a topic's records. Lists on its way add no name.
+/// A field of a topic's records, as a path of names without list indices.
 #[derive(Clone, Debug)]
 pub struct RecordField {
     pub topic: String,
@@ -14,7 +14,7 @@ pub struct RecordField {
 }
 
 impl Relation {
-    /// The list that this UNNEST expands, unless the query computes it.
+    /// The record field that this UNNEST expands. `None` if the query computes the list.
     pub fn unnested_list(&self) -> Option<RecordField> {
         let (Operator::Unnest(unnest), [input]) = (&self.operator, &self.inputs[..]) else {
             return None;
@@ -46,7 +46,8 @@ impl Relation {
 }
 
 impl super::Unnest {
-    /// A single column stands for the whole element.
+    /// Makes `path` relative to the element. If the UNNEST has a single column, that column is the
+    /// whole element, so its name is stripped.
     pub fn path_in_element<'p>(&self, path: &'p [PathStep]) -> &'p [PathStep] {
         match (&self.columns[..], path) {
             ([only], [PathStep::Field(first), rest @ ..]) if first == only => rest,
@@ -55,7 +56,7 @@ impl super::Unnest {
     }
 }
 
-/// The names of a path, without the positions of elements.
+/// The field names in a path, without its list indices.
 pub fn names_in(path: &[PathStep]) -> impl Iterator<Item = String> {
     path.iter().filter_map(|step| match step {
         PathStep::Field(name) => Some(name.clone()),

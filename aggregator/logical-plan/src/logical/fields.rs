@@ -20,13 +20,13 @@ use crate::declaration::{Column, Declaration, Pattern, Text, Within};
 /// The column that `top` adds.
 const RANK: &str = "rank";
 
-/// The fields that make a query nested.
+/// The YAML fields that a flat (linear) plan cannot express, and so require a nested plan.
 #[derive(Clone, Debug, Default)]
 pub struct Additions {
     /// The topics of `from.topic` after the first.
     pub topics: Vec<String>,
     pub topic_pattern: Option<Text>,
-    /// The declared ones, each with the number of its input. That of `from` is 0.
+    /// The explicitly declared changelog modes, each with its input's index. `from` is input 0.
     pub changelogs: Vec<(usize, ChangelogMode)>,
     /// The numbers of the inputs whose joins have `within: unbounded`.
     pub unbounded_joins: Vec<usize>,
@@ -41,7 +41,7 @@ pub struct Distinct {
     pub within_ms: Option<i64>,
     /// The name of a column that is always 1, if the query has asked for the row number.
     pub column: Option<String>,
-    /// True for YAML's `distinct`: a row that lacks a part of the key is no duplicate.
+    /// True for YAML's `distinct`: a row with a NULL in its key is never a duplicate.
     pub passes_nulls: bool,
 }
 
@@ -70,7 +70,8 @@ impl Additions {
 impl LogicalPlan {
     pub fn of_fields(job: &Declaration, additions: &Additions) -> Result<LogicalPlan, PlanError> {
         let top = Text::at_top();
-        // Without `revises_rows`, such a job has a flat plan. This one must give the same results.
+        // True if only `revises_rows` makes this plan nested. It must then give the same results as
+        // the flat plan that the job would otherwise have.
         let replaces_fields = job.revises_rows() && additions.is_empty() && job.select.is_some();
         let mut windowed = job.join.iter().filter(|it| it.within == Within::SameWindow);
         if let Some(join) = windowed.next()
@@ -164,8 +165,8 @@ impl LogicalPlan {
         plan.with_key(&job.key_columns)
     }
 
-    /// `root` is a projection. A pattern below it gets columns for the key, which are not
-    /// projected.
+    /// Builds a plan whose result key is computed over the input of `root`, a projection. If that
+    /// input is a pattern match, it gets extra columns for the key, which are not projected.
     fn with_computed_key(mut root: Relation, key: Vec<NamedScalar>) -> Result<Self, PlanError> {
         let mut key_values = Vec::from_iter(key.iter().map(|it| it.expression.clone()));
         if let Operator::Match(found) = &mut root.inputs[0].operator {
@@ -183,7 +184,7 @@ impl LogicalPlan {
         })
     }
 
-    /// Applies the field `key`.
+    /// Sets the result key to the columns of the declaration's `key` field, if there are any.
     pub fn with_key(mut self, columns: &[Column]) -> Result<LogicalPlan, PlanError> {
         if !columns.is_empty() {
             self.key = columns.iter().map(key_name).collect::<Result<_, _>>()?;
@@ -206,7 +207,7 @@ impl Declaration {
         };
         let (mut input, top) = (joined(self, &additions), Text::at_top());
         if self.join.is_empty() {
-            // A field may have the name of its topic.
+            // Name the input only by its alias, since a field may have the same name as the topic.
             input.name = self.from.alias.clone().unwrap_or_default();
         }
         let input = input.filtered(self.condition());
@@ -240,8 +241,8 @@ impl Declaration {
         self.predicate.as_ref().map(|it| self.scalar(it))
     }
 
-    /// Makes a plan the query of this declaration. If it is a projection or an aggregation of one
-    /// topic, the fields take all of it, and the query is flat.
+    /// Sets `plan` as this declaration's query. A projection or an aggregation of one topic is
+    /// stored entirely in the declaration's fields, as a flat query. Any other plan goes in `tree`.
     pub fn take_plan(&mut self, mut plan: LogicalPlan) {
         self.wording.add_plan(&plan.root);
         self.expressions.extend(plan.root.expressions());
@@ -267,7 +268,8 @@ impl Declaration {
         self.parse_fields();
     }
 
-    /// `None`, and no change, unless the fields can take the plan.
+    /// Stores the plan in the declaration's fields. Returns `None` and changes nothing if they
+    /// cannot express it.
     fn take_flat(&mut self, plan: &LogicalPlan) -> Option<()> {
         let (predicate, below) = match plan.root.inputs.first()? {
             Relation {
@@ -280,7 +282,7 @@ impl Declaration {
         let Operator::Scan(scan) = &below.operator else {
             return None;
         };
-        // Only events have the fields of a key.
+        // Reading fields of the record key requires a nested plan, since only events carry them.
         let reads_key_fields = scan
             .schema
             .computed
@@ -349,7 +351,8 @@ impl Match {
         found
     }
 
-    /// The columns of a job without `select`.
+    /// The output columns of a pattern job without `select`: its key, `match_start` and
+    /// `match_end`.
     pub fn default_columns(&self) -> Vec<NamedScalar> {
         let bounds = ["match_start", "match_end"]
             .map(|name| NamedScalar::new(name, Scalar::word(&self.pattern.place, None, name)));
@@ -441,7 +444,7 @@ fn joined(job: &Declaration, additions: &Additions) -> Relation {
     relation
 }
 
-/// Without `select`, all columns are passed on.
+/// The projection for `select`. If `columns` is empty, it passes on all input columns.
 fn selection(input: &Relation, columns: &[NamedScalar]) -> Project {
     match columns {
         [] => input.star(None, &Text::at_top()).unwrap_or_default(),
@@ -469,7 +472,7 @@ fn ranked(input: Relation, top: &Top, has_windows: bool) -> Relation {
 }
 
 impl ChangelogMode {
-    /// `None` unless the records are change events.
+    /// The format of the change events. `None` for append and upsert sources.
     pub fn dialect(self) -> Option<Dialect> {
         match self {
             ChangelogMode::Append | ChangelogMode::Upsert => None,

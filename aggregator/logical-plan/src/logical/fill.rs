@@ -2,15 +2,15 @@
 
 use super::{NamedScalar, Scalar};
 
-/// In a query that ends, adds a row for each bucket of time in which a group of the aggregation
-/// below has none. Its rows are never revised.
+/// In a bounded query, adds a row for each time bucket in which a group of the input aggregation
+/// has no row. Its rows are never revised.
 #[derive(Clone, Debug)]
 pub struct Fill {
-    /// The keys of the aggregation beside the bucket.
+    /// The grouping keys of the aggregation other than the time bucket.
     pub groups: Vec<NamedScalar>,
     /// The column with the start of the bucket.
     pub bucket: String,
-    /// The start of the bucket in which the time in that column lies.
+    /// An expression for the start of the bucket that contains the time in the `bucket` column.
     pub bucket_of: Scalar,
     pub bounds: Vec<FillBound>,
 }
@@ -20,7 +20,7 @@ pub struct Fill {
 pub struct FillBound<T = Scalar> {
     pub side: FillSide,
     pub time: T,
-    /// False if it is taken from WHERE, and so need not be a time.
+    /// True for an explicit bound. False for one inferred from WHERE, which may not be a time.
     pub is_written: bool,
 }
 

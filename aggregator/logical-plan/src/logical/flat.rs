@@ -5,7 +5,7 @@
 //! topic -> filter -> pattern -> projection
 //! ```
 //!
-//! So both spellings of such a job have the same plan, the same state and the same results.
+//! Such a job has the same plan, state and results whether it is written in SQL or in YAML.
 
 use super::{
     Aggregate, JoinBound, Match, NamedScalar, Operator, Project, Relation, Scalar, ScanTime, quoted,
@@ -23,7 +23,7 @@ pub struct Flat {
     /// The window of the window join, or of the aggregation.
     pub window: Option<Window>,
     pub aggregate: Aggregate,
-    /// The expressions that the texts above spell.
+    /// The parsed forms of the expressions that the fields above hold as text.
     pub expressions: Vec<Scalar>,
 }
 
@@ -31,7 +31,7 @@ pub struct Flat {
 pub struct Input {
     pub topic: Text,
     pub alias: String,
-    /// `None` if no operator goes by a time column of this topic.
+    /// `None` if no operator uses a time column of this topic as its event time.
     pub time: Option<JoinTime>,
 }
 
@@ -46,7 +46,8 @@ pub struct Joined {
 }
 
 impl Flat {
-    /// `None` if the query is nested. Its scans must be of undeclared topics.
+    /// Converts a plan to a flat query. `None` if it is nested. It must scan only undeclared
+    /// topics.
     pub fn of(root: &Relation) -> Option<Flat> {
         Flat::fields_of(root).map(|fields| Flat {
             expressions: root.expressions(),
@@ -83,7 +84,7 @@ impl Flat {
     fn joined(relation: &Relation) -> Option<Flat> {
         let (join, left, right) = match (&relation.operator, relation.inputs.as_slice()) {
             (Operator::Join(join), [left, right]) => (join, left, Flat::scanned(right)?),
-            // The fields imply the sort in front of a lookup.
+            // Skip the sort before a lookup join, since the declaration's fields imply it.
             (Operator::Sort(_), [input]) => return Flat::joined(input),
             _ => return Flat::scanned(relation),
         };
@@ -147,7 +148,7 @@ impl Flat {
         (has_columns && self.window.is_some() == joins_windows).then_some(self)
     }
 
-    /// The projection may only choose and rename the columns of the matches.
+    /// Adds a pattern match. `None` unless the projection only selects and renames its columns.
     fn with_pattern(mut self, found: &Match, project: &Project) -> Option<Flat> {
         let chosen = |column: &NamedScalar| {
             let text = &column.expression.text;

@@ -1,5 +1,5 @@
-//! A result column as a formula over aggregates, without the names, subqueries and jobs between
-//! them. Equal formulas have equal values. `physical-plan/plan/measure` derives from them how
+//! A result column as a formula over aggregates, with intermediate names, subqueries and jobs
+//! inlined. Equal formulas have equal values. `physical-plan/plan/measure` derives from them how
 //! charts combine results.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,8 @@ use streamgauge_formats::decode::{Field, Row};
 
 use crate::expression::{Arithmetic, CastTarget, Expression, Node};
 
-/// A larger formula is unknown. Columns that each use the one before twice would double in size.
+/// The maximum size of a formula; a larger one becomes `Unknown`. Without a limit, a chain of
+/// columns that each use the previous one twice would grow exponentially.
 const SIZE_MAX: usize = 100;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -24,7 +25,7 @@ pub enum Formula {
     Unknown,
     Number(f64),
     Aggregate(Arc<Aggregated>),
-    /// An input of [`Formula::evaluate`].
+    /// The value at this index in the `inputs` of [`Formula::evaluate`].
     Input(usize),
     Apply(Operation, Vec<Formula>),
 }
@@ -34,10 +35,10 @@ pub enum Operation {
     Add,
     Subtract,
     Multiply,
-    /// NULL for a divisor of 0.
+    /// Division, which gives NULL for a divisor of 0.
     Divide,
     ZeroIfNull,
-    /// The node has the operand in slot 0.
+    /// A rounding call or cast. The node reads its operand from slot 0.
     Round(Arc<Node>),
     /// Any other expression, with the slot of each operand.
     Scalar(Arc<Node>, Vec<usize>),
@@ -48,7 +49,7 @@ pub struct Aggregated {
     pub function: AggregateFunction,
     pub argument: Option<Node>,
     pub by: Option<Node>,
-    /// The function that takes this total from a histogram.
+    /// `histogram_count` or `histogram_sum`, if this total is extracted from a histogram.
     pub of_histogram: Option<&'static str>,
     pub rows: AggregatedRows,
 }
@@ -56,15 +57,16 @@ pub struct Aggregated {
 /// The input of an aggregation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AggregatedRows {
-    /// The addresses of its operator, and of the scans that read its results.
+    /// Identifies the rows by the addresses of the aggregation and of the scans of its results.
     pub path: Vec<usize>,
     pub group_columns: usize,
-    /// True if they are results of the same window, so that a longer window has other rows.
+    /// True if the rows are a subquery's results for the same window, so that a longer window would
+    /// aggregate different rows.
     pub are_of_window: bool,
 }
 
 impl Formula {
-    /// An average becomes a sum divided by a count.
+    /// The formula of an aggregate call. An average becomes a sum divided by a count.
     pub fn of_aggregate(mut call: Aggregated) -> Formula {
         use AggregateFunction::{Avg, Count, Sum};
         if call.function == Avg {
@@ -82,7 +84,7 @@ impl Formula {
         Formula::Aggregate(Arc::new(call))
     }
 
-    /// `field` gives the formula of a slot.
+    /// The formula of a compiled expression. `field` gives the formula of each slot.
     pub fn of(node: &Node, field: &dyn Fn(usize) -> Formula) -> Formula {
         let of = |node: &Node| Formula::of(node, field);
         let cast = |target| Operation::Round(Node::Cast(operand().into(), target, true).into());
@@ -154,7 +156,7 @@ impl Formula {
         }
     }
 
-    /// Folds constants.
+    /// Applies an operation and folds constants. `Unknown` if an operand is, or if it is too large.
     fn apply(operation: Operation, operands: Vec<Formula>) -> Formula {
         let size: usize = operands.iter().map(Formula::size).sum();
         if size >= SIZE_MAX || operands.contains(&Formula::Unknown) {
@@ -169,7 +171,7 @@ impl Formula {
         }
     }
 
-    /// Leaves out a rounding that changes nothing.
+    /// Applies `rounding` to `digits` decimal places, unless it cannot change the value.
     fn rounded(self, rounding: Operation, digits: u32) -> Formula {
         let scale = self.aggregate().and_then(|it| match it.function {
             AggregateFunction::Count => Some(0),
@@ -219,7 +221,8 @@ impl Formula {
         }
     }
 
-    /// Two scans of one topic may pair different rows of it, so their aggregates must differ.
+    /// Tags the aggregates with the scan that reads them. Two scans of one topic may pair different
+    /// rows, so their aggregates must not compare equal.
     pub fn read_by(&mut self, scan: usize) {
         match self {
             Formula::Aggregate(call) => Arc::make_mut(call).rows.path.push(scan),
@@ -228,7 +231,7 @@ impl Formula {
         }
     }
 
-    /// NaN stands for NULL.
+    /// Evaluates the formula over `inputs`. NaN represents NULL.
     pub fn evaluate(&self, inputs: &[f64]) -> f64 {
         let (operation, operands) = match self {
             Formula::Number(number) => return *number,
@@ -255,7 +258,7 @@ fn evaluate_node(node: &Node, slots: &[usize], values: &[f64]) -> f64 {
     let (expression, mut row) = (Expression::of_node(node.clone()), Row::new());
     row.errors_are_null = true;
     for (slot, value) in slots.iter().zip(values) {
-        // Without the noise of binary sums, a tie is rounded as the job would round it.
+        // Drop floating-point noise by keeping 15 digits, so that ties round as in the job.
         let value = match Decimal::parse(&format!("{value:.14e}")) {
             _ if value.is_nan() => Value::Null,
             Ok(decimal) => Value::from_decimal(decimal.normalized()),
@@ -294,7 +297,7 @@ fn divisor(node: &Node) -> &Node {
     }
 }
 
-/// The simplest argument that gives the same count; `None` for `count(*)`.
+/// Simplifies the argument of a count without changing its result. `None` means `count(*)`.
 fn counted(argument: Node) -> Option<Node> {
     let is_value = |node: &Node| matches!(node, Node::Literal(value) if !value.is_null());
     match argument {

@@ -1,6 +1,5 @@
-//! Lets a late record revise the rows of the operators that go by the order of time: OVER,
-//! patterns, deduplication by time, outer joins and lookups. `stream/operators/replay` evaluates
-//! them.
+//! Lets a late record revise the output of time-ordered operators: OVER, patterns, deduplication by
+//! time, outer joins and lookups. `stream/operators/replay` evaluates them.
 
 use super::{
     ChangelogMode, Elements, Firing, JoinBound, LogicalPlan, Operator, PlanError, Relation,
@@ -9,9 +8,11 @@ use crate::declaration::JoinKind;
 use crate::declaration::bindings::Bindings;
 
 impl LogicalPlan {
-    /// Takes the place of [`Relation::bind`] and [`Relation::settle`].
+    /// Binds and settles the plan, and marks the operators that late records can revise. Call it
+    /// instead of [`Relation::bind`] and [`Relation::settle`].
     pub fn bind_and_revise(&mut self, bindings: &Bindings) -> Result<(), PlanError> {
-        // The row of a table can be retracted at any age, which no floor covers.
+        // Bind all but `results` first. A table's row can be retracted at any age, so the state
+        // cleanup time (floor) does not bound its revisions.
         self.root.bind(&Bindings {
             results: Default::default(),
             ..bindings.clone()
@@ -29,8 +30,8 @@ impl LogicalPlan {
         Ok(())
     }
 
-    /// True if each row has a key of its own; see `physical-plan/row_id`. Under a PRIMARY KEY,
-    /// the latest row of each key is the result instead.
+    /// True if each result row gets a unique key; see `physical-plan/row_id`. With a PRIMARY KEY,
+    /// the result is the latest row of each key instead.
     pub fn has_row_ids(&self) -> bool {
         self.has_revised_rows && !self.has_primary_key
     }
@@ -57,7 +58,7 @@ impl Relation {
         };
         match &mut self.operator {
             Operator::Scan(scan) if scan.changelog == ChangelogMode::Append => {
-                // The patterns have their topics already.
+                // Bind only the topics with job results, since topic patterns are already resolved.
                 let results = Bindings {
                     results: bindings.results.clone(),
                     rows: bindings.rows.clone(),
@@ -79,7 +80,7 @@ impl Relation {
                 if it.by.iter().all(|it| internal.contains(&it.name)) {
                     self.count_duplicates();
                 }
-                // The first row to arrive may be retracted, so the earliest one counts.
+                // Keep the earliest row by event time, since the first to arrive may be retracted.
                 if let Operator::FirstSeen(_) = self.operator {
                     self.sort_and_revise();
                 }
@@ -113,7 +114,8 @@ impl Relation {
         PlanError::new(&self.place, reason, "set allowed_lateness: 0s")
     }
 
-    /// The relation as it is on input in order.
+    /// A copy of the plan with `is_revised` cleared, which describes its behaviour on ordered
+    /// input.
     pub fn without_revisions(&self) -> Relation {
         Relation {
             operator: self.operator.clone(),

@@ -44,9 +44,10 @@ pub use over::{Distribution, Exclusion, Frame, FrameUnit, Nth, Offset, Over, Ove
 pub use temporal_filter::TemporalFilter;
 pub use time::TimeUse;
 
-/// The most operators of one plan. Views are inlined, so a short script could have very many.
+/// The maximum number of operators in a plan. Views are inlined, so a short script could otherwise
+/// expand to very many.
 pub const OPERATORS_MAX: usize = 90;
-/// The most topics that one job reads. A topic that it reads twice counts twice.
+/// The maximum number of topics that a job reads. A topic that it reads twice counts twice.
 pub const INPUTS_MAX: usize = 64;
 /// The highest rank that a top-N query can keep.
 pub const RANK_MAX: usize = 10_000;
@@ -54,21 +55,22 @@ pub const RANK_MAX: usize = 10_000;
 /// The columns that windows add.
 pub const WINDOW_COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
 
-/// A query, and what is done with its rows.
+/// A query plan, with the settings for writing its rows as result records.
 #[derive(Clone, Debug)]
 pub struct LogicalPlan {
     pub root: Relation,
-    /// The columns that form the key of the results. Empty for the query's own key.
+    /// The columns that form the record key of results. If empty, the query's default key is used.
     pub key: Vec<String>,
-    /// True if the key is the value of its only column, and no JSON object.
+    /// True if the record key is the plain value of its only column instead of a JSON object.
     pub has_raw_key: bool,
-    /// True if the key is the PRIMARY KEY of a script's target, to which nothing may be added.
+    /// True if the key is the PRIMARY KEY of a script's target table, so nothing may be added to
+    /// it.
     pub has_primary_key: bool,
-    /// The values of a computed key, over the input of the projection at the root.
+    /// The expressions of a computed key, evaluated over the input of the root projection.
     pub key_values: Vec<Scalar>,
-    /// True if the records that the root's projection passes on become members by their names.
+    /// True if each result contains the whole record of each joined input, under the input's name.
     pub has_named_records: bool,
-    /// True if only late records revise the rows.
+    /// True if only late records can revise the result rows, which are otherwise append-only.
     pub has_revised_rows: bool,
 }
 
@@ -77,9 +79,9 @@ pub struct LogicalPlan {
 pub struct Relation {
     pub operator: Operator,
     pub inputs: Vec<Relation>,
-    /// The name before its columns in the expressions above it.
+    /// The table name or alias that qualifies this relation's columns in the expressions above it.
     pub name: String,
-    /// Where errors about the operator as a whole point.
+    /// The source position for errors about the operator as a whole.
     pub place: Text,
     /// The typed columns, once the plan is complete. See [`Relation::derive_types`].
     pub types: Option<Vec<InputName>>,
@@ -94,75 +96,79 @@ pub enum Operator {
     TemporalFilter(TemporalFilter),
     Project(Project),
     Unnest(Unnest),
-    /// Makes a value the time of its row. Only in a query that ends, whose watermark is held back.
+    /// Sets each row's event time to this value. Only in bounded queries, whose watermark is held
+    /// back.
     Timed(Scalar),
-    /// A window table function: each row once for each of its windows.
+    /// A window table function, which emits each row once for each window that contains it.
     Windows(Window),
-    /// Its inputs are projections with the same column names.
+    /// UNION ALL. Its inputs are projections with the same column names.
     Union,
     Join(Join),
     Aggregate(Aggregate),
     Match(Box<Match>),
     Rank(Rank),
-    /// Keeps the first row to arrive of each key.
+    /// Deduplication, which keeps the first row to arrive for each key.
     FirstSeen(Distinct),
     Over(Over),
     Fill(Fill),
-    /// Releases rows in the order of their times, and then of these keys.
+    /// Emits rows in event time order, and breaks ties by these keys.
     Sort(Vec<SortKey>),
 }
 
-/// One or several topics with the same kind of records.
+/// A scan of one topic, or of several with the same kind of records.
 #[derive(Clone, Debug, Default)]
 pub struct Scan {
     pub sources: Vec<Source>,
     pub schema: Schema,
-    /// The same for all scans of a query.
+    /// The planner's internal column and input names, which all scans of a query share.
     pub internal: InternalNames,
     /// The regular expression that chooses `sources`.
     pub topic_pattern: Option<Text>,
-    /// Further sources, each with its position in the bindings' `discovered`.
+    /// Further topics discovered by the pattern, each with its index in the bindings' `discovered`.
     pub discovered: Vec<(usize, Source)>,
     pub changelog: ChangelogMode,
-    /// True if the declaration gives `changelog`, so that no binding changes it.
+    /// True if the declaration sets `changelog` explicitly, so that bindings do not override it.
     pub is_changelog_declared: bool,
     /// True if the upserts are the results of another job's windows.
     pub has_results: bool,
-    /// True if they are single rows instead; see `physical-plan/row_id`.
+    /// True if those results are single rows instead of windows; see `physical-plan/row_id`.
     pub has_rows: bool,
     /// The columns of PRIMARY KEY.
     pub primary_key: Vec<String>,
-    /// The regular expressions for the databases and the tables whose change events count.
+    /// The regular expressions that select change events by database and by table.
     pub included: [Option<Text>; 2],
     /// The option `key.format` of a script, for exports.
     pub key_format: Option<String>,
-    /// `None` until the script or an operator names it. The job's `time` is the default.
+    /// The scan's time attribute, once the script or an operator sets it. Defaults to the job's
+    /// `time`.
     pub time: Option<ScanTime>,
-    /// True if only an ORDER BY says that the field of `time` holds times.
+    /// True if the field in `time` was inferred to hold times only from its use in an ORDER BY.
     pub is_ordered_by_field: bool,
-    /// True if a record in which that field holds no time goes by its timestamp.
+    /// True if a record whose `time` field is not a valid time falls back to the record timestamp.
     pub has_optional_time: bool,
     /// Set in a subquery that can read an outer query.
     pub outer_names: Option<OuterNames>,
-    /// The fields that an ad hoc query takes for outer columns, since a sample lacks them.
+    /// The fields that an ad hoc query treats as outer columns, since its sampled records lack
+    /// them.
     pub absent_fields: Vec<String>,
-    /// The delay of WATERMARK.
+    /// The delay in the table's WATERMARK clause.
     pub out_of_orderness_ms: i64,
-    /// True for a WATERMARK, unless the table asks for one after each record.
+    /// True if the table has a WATERMARK clause, unless its emit strategy is `on-event`.
     pub has_periodic_watermarks: bool,
     /// The columns that are `PROCTIME()`.
     pub processing_columns: Vec<String>,
-    /// The column of WATERMARK.
+    /// The column in the table's WATERMARK clause.
     pub watermark_column: Option<String>,
 }
 
-/// The unqualified names of a subquery that its outer query may have. They are read as fields of
-/// the subquery's topics. One that none of their records has was probably meant as an outer column.
+/// The unqualified names in a subquery that might belong to its outer query. They are read as
+/// fields of the subquery's topics, but a name that no record has was probably meant as an outer
+/// column.
 #[derive(Clone, Debug)]
 pub struct OuterNames {
     /// The line and the column of the subquery, which all its scans share.
     pub subquery: (usize, usize),
-    /// The outer table of each name.
+    /// Maps each name to the outer table that may have it.
     pub tables: std::collections::BTreeMap<String, String>,
 }
 
@@ -172,13 +178,13 @@ pub enum ScanTime {
     Processing,
 }
 
-/// What a record of a source means.
+/// How a source's records are interpreted: as inserts, upserts or change events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ChangelogMode {
-    /// A new row.
+    /// Each record inserts a row.
     #[default]
     Append,
-    /// The new row of its key. A tombstone deletes the row.
+    /// Each record replaces the row with its key. A tombstone deletes the row.
     Upsert,
     /// A change event with `before`, `after` and `op`.
     Debezium,
@@ -192,14 +198,14 @@ pub struct Project {
     pub columns: Vec<NamedScalar>,
     /// The inputs without a schema whose fields `*` passes on.
     pub rest: Vec<usize>,
-    /// The names of the fields that it leaves out.
+    /// The names of the fields that `*` leaves out.
     pub omitted: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
 pub struct Unnest {
     pub elements: Elements,
-    /// Empty if the fields of each element are the columns.
+    /// The names of the output columns. If empty, the fields of each element are the columns.
     pub columns: Vec<String>,
     /// The column with the element's position, from 1.
     pub ordinality: Option<String>,
@@ -212,30 +218,30 @@ pub struct Join {
     pub kind: JoinKind,
     pub on: Scalar,
     pub bound: JoinBound,
-    /// The input whose time a joined row has. By default it has the later one.
+    /// The input from which a joined row takes its event time. If `None`, it takes the later time.
     pub time_of: Option<usize>,
-    /// True if the lower end of an interval, and its upper end, is a strict comparison. `bound`
-    /// then has the last whole millisecond within it.
+    /// Whether the lower and the upper end of the interval are strict comparisons. For a strict
+    /// end, `bound` holds the last whole millisecond inside the interval.
     pub is_open: [bool; 2],
 }
 
-/// The rows of the right input that a left row can meet.
+/// The time constraint on which right rows a left row can match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JoinBound {
     None,
-    /// At most so long before or after it.
+    /// Right rows at most `before_ms` before or `after_ms` after the left row.
     Interval {
         before_ms: i64,
         after_ms: i64,
     },
-    /// Those of its window.
+    /// Right rows in the same window as the left row.
     Window,
-    /// The versions that were valid at its time.
+    /// The versions of right rows that were valid at the left row's event time.
     AsOfEventTime,
-    /// The current versions.
+    /// The current versions of right rows.
     AsOfProcessingTime,
-    /// The one that most narrowly satisfies the last part of the condition, an inequality with the
-    /// left side first. Only in a query that ends.
+    /// The closest right row that satisfies the last conjunct of the condition, an inequality with
+    /// the left side first. Only in bounded queries.
     Nearest,
 }
 
@@ -247,14 +253,15 @@ pub struct Aggregate {
     pub columns: Vec<NamedScalar>,
     pub having: Option<Scalar>,
     pub firing: Firing,
-    /// The values of the last group that have a row even without input, with NULL in the others.
+    /// The numbers of the empty grouping sets, which have a row even without input. That row has
+    /// the number in the last `group_by` column, and NULL in the others.
     pub totals: Vec<i64>,
 }
 
 /// When a stateful operator emits its rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Firing {
-    /// After each batch. Its state does not end.
+    /// After each batch. The state has no window at whose end it could be dropped.
     #[default]
     Continuous,
     /// At the end of each window, by the watermark or by the clock, and again for late rows.
@@ -266,7 +273,7 @@ pub enum Firing {
 #[derive(Clone, Debug)]
 pub struct Match {
     pub pattern: Pattern,
-    /// The expressions of the pattern: its key, and the condition of each step.
+    /// The pattern's partition key. `conditions` has the condition of each step.
     pub by: Vec<NamedScalar>,
     pub conditions: Vec<Scalar>,
     pub columns: Vec<NamedScalar>,
@@ -315,7 +322,7 @@ impl PlanError {
         }
     }
 
-    /// The error in an expression.
+    /// Converts the compile error of an expression at `place`.
     pub fn of(place: &Text, error: CompileError) -> Self {
         PlanError {
             place: Box::new(place.clone()),
@@ -324,7 +331,7 @@ impl PlanError {
         }
     }
 
-    /// For a construct that no stream can have. `remedy` says what a job can have in its place.
+    /// The error for a construct that needs a bounded query. `remedy` suggests an alternative.
     pub fn unbounded(place: &Text, construct: &str, remedy: &str) -> Self {
         let reason = format!("{construct} needs a query that ends, not a job or --follow");
         PlanError::new(place, reason, remedy)
@@ -332,7 +339,7 @@ impl PlanError {
 }
 
 impl LogicalPlan {
-    /// A plan whose results have the query's own key.
+    /// Creates a plan whose results use the query's default key.
     pub fn new(root: Relation) -> LogicalPlan {
         LogicalPlan {
             root,
@@ -347,7 +354,7 @@ impl LogicalPlan {
 }
 
 impl Operator {
-    /// The expressions in which a subquery can stand.
+    /// The operator's expressions that may contain subqueries.
     pub fn expressions_mut(&mut self) -> Vec<&mut Scalar> {
         fn of_columns(columns: &mut [NamedScalar]) -> impl Iterator<Item = &mut Scalar> {
             columns.iter_mut().map(|column| &mut column.expression)
@@ -419,19 +426,19 @@ impl Relation {
         }
     }
 
-    /// Puts an operator between this one and its input with this number.
+    /// Inserts an operator between this one and its input at index `input`.
     fn insert_below(&mut self, input: usize, operator: Operator) {
         let below = self.inputs.remove(input).then(operator, &self.place);
         self.inputs.insert(input, below);
     }
 
-    /// This relation and all below it, each before its inputs.
+    /// This relation and all its descendants, in pre-order.
     pub fn all(&self) -> Vec<&Relation> {
         let below = self.inputs.iter().flat_map(Relation::all);
         std::iter::once(self).chain(below).collect()
     }
 
-    /// In the order of the job's inputs.
+    /// All scans in this subtree, in the order of the job's inputs.
     pub fn scans(&self) -> impl Iterator<Item = &Scan> {
         let all = self.all().into_iter();
         all.filter_map(|relation| match &relation.operator {
@@ -440,7 +447,7 @@ impl Relation {
         })
     }
 
-    /// Like [`Relation::scans`], with the name of each.
+    /// Calls `visit` with each scan and its name, in the order of [`Relation::scans`].
     pub fn visit_scans(&mut self, visit: &mut impl FnMut(&mut Scan, &str)) {
         if let Operator::Scan(scan) = &mut self.operator {
             visit(scan, &self.name);
@@ -467,7 +474,7 @@ impl Relation {
 }
 
 impl SortKey {
-    /// As in Flink, NULL is less than every value.
+    /// Creates a sort key in which, as in Flink, NULL is less than every value.
     pub fn new(expression: Scalar, is_descending: bool) -> SortKey {
         SortKey {
             expression,
@@ -478,13 +485,13 @@ impl SortKey {
 }
 
 impl JoinBound {
-    /// How far a row may be behind the watermark and still find all its partners: half an interval,
+    /// How far a row may be behind the watermark and still find all its matches: half the interval,
     /// as in Flink. `None` unless the bound is an interval.
     pub fn grace_ms(self) -> Option<i64> {
         Some(self.length_ms()? / 2)
     }
 
-    /// `None` unless the bound is an interval.
+    /// The length of the join interval. `None` for any other bound.
     pub fn length_ms(self) -> Option<i64> {
         match self {
             JoinBound::Interval {

@@ -1,7 +1,8 @@
-//! Binds the names in a complete plan to columns, whether SQL or YAML has made it.
+//! Binds the names in a complete plan, from SQL or YAML, to column ids.
 //!
-//! The rewrites, the compiler and the export then go by these ids. An id counts the inputs in the
-//! scope of its operator, so whoever moves an expression to another operator binds it there.
+//! The rewrites, the compiler and the export then use these ids. An id refers to an input by its
+//! index in the operator's scope, so an expression that is moved to another operator must be bound
+//! again.
 
 use streamgauge_formats::decode::naming::{FlowColumn, Metadata, Origin};
 
@@ -57,13 +58,14 @@ impl Relation {
         }
     }
 
-    /// The column that an expression over this relation is, also in a plan that is not complete.
+    /// Resolves an expression over this relation to a column, even if its names are not yet bound.
     pub fn column(&self, expression: &Scalar) -> ColumnRef {
         let bound = || expression.bound(&self.naming()).as_column();
         ColumnRef::new(expression.as_column().or_else(bound), expression)
     }
 
-    /// A bound name of one of this relation's columns. `None` if other columns hide all its names.
+    /// Builds a bound reference to a column of this relation. `None` if other columns shadow all
+    /// its names.
     pub fn name_of(&self, input: usize, origin: &Origin, place: &Text) -> Option<Scalar> {
         let scope = self.naming();
         let mut tables = [None, Some(scope.inputs.get(input)?.name.as_str())];
@@ -76,7 +78,7 @@ impl Relation {
         names.find(|name| name.as_column() == Some(FlowColumn::Of(input, origin.clone())))
     }
 
-    /// The expressions of this relation and all below it that a flat query can have.
+    /// Collects the expressions in this subtree, of the kinds that a flat query can contain.
     pub fn expressions(&self) -> Vec<Scalar> {
         let mut all = Vec::from_iter(self.inputs.iter().flat_map(Relation::expressions));
         let mut operator = self.operator.clone();
@@ -102,7 +104,7 @@ impl Relation {
 }
 
 impl ColumnRef {
-    /// The column that an expression of a complete plan is. Computed columns count as columns.
+    /// Resolves a bound expression of a complete plan to a column, which may be a computed column.
     pub fn of(bound: &Scalar) -> ColumnRef {
         ColumnRef::new(bound.as_column(), bound)
     }
@@ -115,7 +117,8 @@ impl ColumnRef {
     }
 }
 
-/// The expression that reads this of a record, after the name of its table.
+/// Builds the expression that reads `origin`, optionally qualified by `table`. `None` if it has no
+/// column name.
 pub(super) fn expression_of(origin: &Origin, table: Option<&str>, place: &Text) -> Option<Scalar> {
     let word = match origin {
         Origin::Path(path) => return Scalar::path(place, table, path),

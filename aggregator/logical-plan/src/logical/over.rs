@@ -9,17 +9,17 @@ pub use crate::syntax::Exclusion;
 #[derive(Clone, Debug)]
 pub struct Over {
     pub partition_by: Vec<NamedScalar>,
-    /// Set if the operator takes any rows, and sorts them itself. Otherwise the rows come in order
-    /// and are never retracted.
+    /// If set, the operator accepts any input and sorts it by these keys. Otherwise the input must
+    /// be ordered and append-only.
     pub order_by: Option<Vec<SortKey>>,
-    /// Set if it sorts the rows of a stream, and revises its results. In a query that ends, it
-    /// waits for the end of its input instead.
+    /// Set if the operator sorts a stream and revises its results. In a bounded query, it waits for
+    /// the end of its input instead.
     pub firing: Option<Firing>,
-    /// On a stream, the `order_by` with which it can revise its results. See `revision.rs`.
+    /// On a stream, the `order_by` to use if the operator has to revise results. See `revision.rs`.
     pub order_if_revised: Option<Vec<SortKey>>,
-    /// True if it revises its results, and `order_by` is the time of windows.
+    /// True if the operator revises its results and is ordered by window time.
     pub is_over_windows: bool,
-    /// Each with the name of its column. On a stream, either all are LEAD or none is.
+    /// The calls, each with its output column name. On a stream, either all or none are LEAD.
     pub calls: Vec<(String, OverCall)>,
 }
 
@@ -29,7 +29,7 @@ pub enum OverCall {
         call: Scalar,
         frame: Frame,
     },
-    /// LEAD has a negative offset.
+    /// LAG, or LEAD if `offset` is negative.
     Lag {
         value: Scalar,
         offset: i64,
@@ -39,7 +39,7 @@ pub enum OverCall {
     Number(RankFunction),
     Distribution(Distribution),
     Nth(Scalar, Nth),
-    /// In place of NULL, the value on the line between its neighbours, by the time of ORDER BY.
+    /// Replaces NULL by linear interpolation between its neighbours, using the ORDER BY time.
     Interpolate(Scalar),
 }
 
@@ -48,20 +48,20 @@ pub enum OverCall {
 pub enum Distribution {
     PercentRank,
     CumeDist,
-    /// With at least one bucket.
+    /// NTILE with this number of buckets, which is at least one.
     Ntile(usize),
 }
 
-/// A row of a frame.
+/// Selects one row of a frame, for FIRST_VALUE, LAST_VALUE and NTH_VALUE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nth {
-    /// From 0; `None` for the last.
+    /// The 0-based index in the frame, or `None` for the last row.
     pub index: Option<usize>,
     pub skips_nulls: bool,
     pub frame: Frame,
 }
 
-/// The rows that a function takes. A bound is `None` if it is UNBOUNDED.
+/// The frame of rows over which a window function is computed. An UNBOUNDED bound is `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub unit: FrameUnit,
@@ -81,19 +81,20 @@ pub enum FrameUnit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offset {
     CurrentRow,
-    /// Of rows or groups.
+    /// A number of rows or groups.
     Count(i64),
     Number(Decimal),
     Milliseconds(i64),
     Months(i64),
 }
 
-/// A frame that a stream can have, in rows or in milliseconds before the current row.
+/// A frame that is supported on streams, with bounds in rows or milliseconds before the current
+/// row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trailing {
-    /// True for milliseconds. Rows of the same time share their result.
+    /// True for a RANGE frame in milliseconds, in which rows with the same time share their result.
     pub is_range: bool,
-    /// `None` for all earlier rows.
+    /// The distance back to the start of the frame, or `None` for UNBOUNDED PRECEDING.
     pub from: Option<i64>,
     pub to: i64,
 }
@@ -114,7 +115,8 @@ impl Over {
         }
     }
 
-    /// True if rows of a stream wait for their successors, and take the times of those.
+    /// True for LEAD on a stream: each row waits for its successor, and takes that row's event
+    /// time.
     pub fn waits_for_successors(&self) -> bool {
         let is_lead = |call: &OverCall| matches!(call, OverCall::Lag { offset: ..0, .. });
         self.order_by.is_none() && self.calls.iter().any(|(_, call)| is_lead(call))
@@ -131,7 +133,7 @@ impl OverCall {
 }
 
 impl Frame {
-    /// That of a window that names none.
+    /// The default frame: RANGE BETWEEN UNBOUNDED PRECEDING AND CURRENT ROW.
     pub const DEFAULT: Frame = Frame {
         unit: FrameUnit::Range,
         start: None,
@@ -139,7 +141,7 @@ impl Frame {
         exclusion: Exclusion::NoOthers,
     };
 
-    /// `None` unless a stream can have this frame.
+    /// Converts this frame to a trailing one. `None` if streams do not support it.
     pub fn trailing(self) -> Option<Trailing> {
         let before = |offset| match offset {
             Offset::CurrentRow => Some(0),
@@ -156,12 +158,12 @@ impl Frame {
         is_plain.then_some(Trailing { is_range, from, to })
     }
 
-    /// True if it reaches from the start of the partition to the current row.
+    /// True if the frame extends from the start of the partition to the current row.
     pub fn is_cumulative(self) -> bool {
         (self.trailing()).is_some_and(|it| it.from.is_none() && it.to == 0)
     }
 
-    /// True if a bound is an interval from the value of ORDER BY.
+    /// True if a bound is a time interval relative to the ORDER BY value.
     pub fn has_interval(self) -> bool {
         let mut bounds = self.start.into_iter().chain(self.end);
         bounds.any(|it| matches!(it, Offset::Milliseconds(_) | Offset::Months(_)))

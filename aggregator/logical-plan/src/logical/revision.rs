@@ -1,5 +1,5 @@
-//! Plans OVER on a stream. Rows that come in the order of their times get results that are final.
-//! In any other order, or with retractions, the operator keeps them all and revises their results.
+//! Plans OVER on a stream. If rows arrive in time order, their results are final. With any other
+//! order, or with retractions, the operator keeps all rows and revises their results.
 
 use super::{
     Firing, NamedScalar, Operator, Over, OverCall, PlanError, RankFunction, Relation, Role,
@@ -11,8 +11,8 @@ const CUMULATIVE: &str =
     "LAG, ranks and frames from UNBOUNDED PRECEDING to CURRENT ROW take any rows";
 
 impl Relation {
-    /// Adds window functions that are ordered by one ascending key. `firing` says when their
-    /// results are revised, if the key is no time or the rows can be retracted.
+    /// Adds window functions that are ordered by one ascending key. If the key is not a time column
+    /// or the rows can be retracted, `firing` determines when their results are revised.
     pub fn with_over(
         mut self,
         mut over: Over,
@@ -38,7 +38,7 @@ impl Relation {
         Ok(input.then(Operator::Over(over), place))
     }
 
-    /// Like [`Relation::with_over`], for a key that is known to be no time.
+    /// Like [`Relation::with_over`], for a sort key that is known not to be a time.
     pub fn with_over_by_number(
         self,
         mut over: Over,
@@ -57,7 +57,7 @@ impl Relation {
         Ok(self.then(Operator::Over(over), place))
     }
 
-    /// On a stream, adds a column that numbers the rows which are equal in these columns.
+    /// Adds a ROW_NUMBER column that numbers the rows of a stream with equal values in `columns`.
     pub fn with_copies_numbered(
         mut self,
         columns: Vec<NamedScalar>,
@@ -74,7 +74,7 @@ impl Relation {
         Ok(self.then(Operator::Over(over), place))
     }
 
-    /// When an operator with these partitions emits its rows.
+    /// Returns `PerWindow` if `partition_by` includes the window, and `Continuous` otherwise.
     pub fn firing_per(&self, partition_by: &[NamedScalar]) -> Firing {
         match self.is_per_window(partition_by.iter().map(|column| &column.expression)) {
             true => Firing::PerWindow,
@@ -82,8 +82,8 @@ impl Relation {
         }
     }
 
-    /// Lets each OVER on windows, of this job or of another, revise its rows, if its functions
-    /// allow that and only projections and filters follow it. Returns true if there is one.
+    /// Makes each OVER on window results, of this job or another, revise its rows, provided that
+    /// its functions allow it and only projections and filters follow it. Returns true if any does.
     pub fn revise_over_windows(&mut self) -> bool {
         let [input] = &mut self.inputs[..] else {
             return false;
@@ -109,8 +109,9 @@ impl Relation {
         true
     }
 
-    /// Undoes [`Relation::in_order_of`] for the windows whose rows these are. Returns false if
-    /// there are none. A topic has windows if it is sorted by one of their columns.
+    /// Undoes [`Relation::in_order_of`] for the windows that produce these rows. Returns false if
+    /// there are none. A scan counts as windowed if `is_by_window`: it is sorted by a window
+    /// column.
     fn reopen_windows(&mut self, is_by_window: bool) -> bool {
         match (&mut self.operator, &mut self.inputs[..]) {
             (Operator::Aggregate(it), _) if it.firing == Firing::Final => {
@@ -129,7 +130,8 @@ impl Relation {
         }
     }
 
-    /// Adapts an OVER that was planned before its topic was known to be a table.
+    /// Makes an OVER accept retractions, if it was planned before its topic was known to be a
+    /// table.
     pub(super) fn take_retractions(&mut self) -> Result<(), PlanError> {
         let (Operator::Over(over), [input]) = (&mut self.operator, &mut self.inputs[..]) else {
             return Ok(());
@@ -149,13 +151,13 @@ impl Relation {
 }
 
 impl Over {
-    /// True for the operator of [`Relation::with_copies_numbered`].
+    /// True if this operator was added by [`Relation::with_copies_numbered`].
     pub fn numbers_copies(&self) -> bool {
         self.order_if_revised.as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// Lets a cumulative operator take rows in any order. Returns false, and changes nothing, for
-    /// any other: a sliding frame would lose the bound on its state.
+    /// Makes a cumulative operator accept rows in any order. For any other operator, returns false
+    /// and changes nothing, since the state of a sliding frame would become unbounded.
     pub fn revise(&mut self, firing: Firing) -> bool {
         if let Some(keys) = self
             .order_if_revised
@@ -167,8 +169,8 @@ impl Over {
         self.firing.is_some()
     }
 
-    /// True for the calls that Flink can order by any column: LAG, ranks, and aggregates over the
-    /// current row and all before it.
+    /// True if Flink can order all calls by any column. That holds for LAG, ranks, and aggregates
+    /// over the current row and all preceding rows.
     fn is_cumulative(&self) -> bool {
         let mut frames = self.calls.iter().filter_map(|(_, call)| call.frame());
         self.looks_back() && frames.all(|it| it.is_cumulative())

@@ -1,5 +1,5 @@
-//! Temporal filters: `WHERE t > now() - INTERVAL '10' MINUTE` in a job. A row passes at once, and
-//! is retracted when the job's time has moved on by that interval.
+//! Temporal filters: `WHERE t > now() - INTERVAL '10' MINUTE` in a job. A row passes immediately,
+//! and is retracted when the job's time has advanced by that interval.
 
 use streamgauge_common::expr::BinaryOperator;
 
@@ -10,12 +10,12 @@ use crate::syntax::REACH_MS_MAX;
 pub struct TemporalFilter {
     /// The column that becomes the event time.
     pub time: Scalar,
-    /// A row passes while `now()` is less than this after its time.
+    /// A row passes the filter until `now()` is this many milliseconds past the row's time.
     pub length_ms: i64,
 }
 
 impl TemporalFilter {
-    /// `None` unless the condition says that a value is later than a fixed time before `now()`.
+    /// Recognises a condition of the form `t > now() - interval`. Returns `None` for any other.
     pub fn of(condition: &Scalar) -> Option<TemporalFilter> {
         use BinaryOperator::{Gt, GtEq, Lt, LtEq};
         let (operator, [left, right]) = condition.compared()?;
@@ -24,8 +24,8 @@ impl TemporalFilter {
             Lt | LtEq => (right, left),
             _ => return None,
         };
-        // These span two centuries, differ in each field, and follow months and years of all
-        // lengths.
+        // Check that the interval is constant by sampling values of `now()`. The samples span two
+        // centuries, differ in each field, and follow months and years of all lengths.
         let mut lengths = (0..40)
             .map(|step| 1_000_000_000_000 + step * step * 3_987_654_321)
             .map(|now_ms| Some(now_ms - start.at_time(now_ms)?.constant_time(None)?));
@@ -41,7 +41,7 @@ impl TemporalFilter {
 }
 
 impl Relation {
-    /// Applies a condition. Its temporal filters follow the other parts.
+    /// Adds a filter for `condition`. Its temporal filters are applied after its other conjuncts.
     pub fn filtered(self, condition: Option<Scalar>) -> Relation {
         let Some(condition) = condition else {
             return self;
@@ -62,8 +62,8 @@ impl Relation {
         })
     }
 
-    /// A part of [`Relation::settle`]. Rows expire long after their times, when the operators that
-    /// go by time are done with them.
+    /// The step of [`Relation::settle`] for temporal filters. Rejects time-based operators above
+    /// one, because rows expire long after those operators have finished with them.
     pub(super) fn settle_temporal_filter(&mut self) -> Result<(), PlanError> {
         let goes_by_time = match &self.operator {
             Operator::TemporalFilter(it) => {

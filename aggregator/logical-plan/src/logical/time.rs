@@ -1,5 +1,5 @@
-//! Event time in a plan. Each row has one time. An operator that goes by a column asks its input
-//! to make that column the time, and the request travels down to the scans.
+//! Event time in a plan. Each row has one time. An operator that uses a column as its time requests
+//! that of its input, and the request propagates down to the scans.
 
 use streamgauge_aggregates::window::Length;
 use streamgauge_common::declared::DeclaredType;
@@ -17,10 +17,10 @@ use crate::event_time::TimeSource;
 pub enum TimeUse {
     /// The column is the time of the rows.
     Exact,
-    /// The column is in the order of that time, as the bounds of a window are.
+    /// The column has the same order as the row time, as the bounds of a window do.
     Order,
-    /// The column is at a fixed distance from that time. In a declared table it must be a time
-    /// attribute, since a join can do without.
+    /// The column has a fixed offset from the row time. In a declared table it must be a time
+    /// attribute, since a join also works without a time bound.
     Bound,
 }
 
@@ -34,7 +34,7 @@ impl Relation {
         self.request_time(&resolved, usage, column)
     }
 
-    /// Like [`Relation::go_by`] in a query that ends, where any column can be the time.
+    /// Like [`Relation::go_by`], for a bounded query, in which any column can be the time.
     pub fn go_by_any(&mut self, column: &Scalar) -> Result<(), PlanError> {
         self.inputs_of(column)
             .map_err(|error| PlanError::of(column, error))?;
@@ -150,8 +150,8 @@ impl Relation {
         }
     }
 
-    /// In a join by event time with a view that keeps one row of each key, makes the column by
-    /// which the view chooses that row the time of its versions, in the records where it is a time.
+    /// For an event-time temporal join with a view that keeps one row per key: uses the view's
+    /// ORDER BY column as the time of its versions, in the records where that column holds a time.
     pub fn time_versions(&mut self) {
         if let (Operator::Join(join), [_, table]) = (&self.operator, &mut self.inputs[..])
             && join.bound == JoinBound::AsOfEventTime
@@ -160,8 +160,8 @@ impl Relation {
         }
     }
 
-    /// Makes a column the time of the records in which it holds one. A column that is known to be
-    /// no time leaves the rows the times that they have.
+    /// Uses `column` as the event time of the records in which it holds a time. Does nothing if the
+    /// column is known not to be a time.
     pub fn go_by_if_time(&mut self, column: &Scalar) {
         let mut timed = self.clone();
         if timed.go_by(column, TimeUse::Order).is_ok() {
@@ -192,7 +192,7 @@ impl Relation {
         }
     }
 
-    /// The length of the windows, if this operator makes them and all have the same.
+    /// The window size, if this operator assigns the windows and they all have the same size.
     fn window_size_ms(&self, source: &Source) -> Option<i64> {
         let window = match (&self.operator, source) {
             (Operator::Windows(window), Source::Here) => window,
@@ -211,8 +211,8 @@ impl Relation {
         }
     }
 
-    /// True if this is a join, perhaps with a filter, whose rows come in the order of their times,
-    /// and whose pairs have the later of theirs.
+    /// True if this is a join, possibly filtered, that emits its rows in time order and gives each
+    /// joined row the later of its two input times.
     pub fn is_joined_in_time(&self) -> bool {
         match (&self.operator, &self.inputs[..]) {
             (Operator::Filter(_), [input]) => input.is_joined_in_time(),
@@ -239,7 +239,7 @@ impl Relation {
         })
     }
 
-    /// True if these columns include the window of the rows.
+    /// True if `columns` include the end or the time of the rows' window.
     pub fn is_per_window<'t>(&self, columns: impl Iterator<Item = &'t Scalar>) -> bool {
         let mut roles = columns.filter_map(|column| self.role_of(column));
         roles.any(|role| matches!(role, Role::WindowEnd | Role::WindowTime))
@@ -254,7 +254,7 @@ impl Join {
         }
     }
 
-    /// True if every joined row has a row of this side, and that of the other side is not later.
+    /// True if every joined row includes a row of `side`, and the other side's row is never later.
     fn has_later_time_in(&self, side: usize) -> bool {
         match (self.bound, side) {
             (JoinBound::AsOfEventTime, 0) => true,
@@ -266,7 +266,7 @@ impl Join {
 }
 
 impl Scan {
-    /// The settings that a scan leaves out are those of the job.
+    /// The scan's time source. Settings that the scan omits are taken from the job.
     pub fn time_in(&self, job: &Declaration) -> TimeSource {
         let job = job.time_source();
         match &self.time {
@@ -282,7 +282,7 @@ impl Scan {
         }
     }
 
-    /// The time that a column of this topic gives; `None` if it gives none.
+    /// The scan time that results from using `column` as the time. `None` if it cannot be used.
     pub fn time_of(&self, column: &ColumnRef, place: &Text) -> Option<ScanTime> {
         let name = column.name();
         if name.is_some_and(|name| self.is_processing(name)) {
@@ -326,7 +326,7 @@ impl Scan {
         (is_scalar || kind.is_nested()).then_some(kind)
     }
 
-    /// The error for a record in which the column of an ORDER BY turns out to be no time.
+    /// The error message for a record whose ORDER BY column does not hold a time.
     pub fn order_error(&self) -> Option<String> {
         let time = self.time.as_ref().filter(|_| self.is_ordered_by_field)?;
         let column = time.text();
@@ -366,7 +366,7 @@ impl Scan {
                 self.is_ordered_by_field = is_field && usage == TimeUse::Order;
                 self.time = Some(time);
             }
-            // The watermark of a table does not matter to a query by processing time.
+            // Processing time overrides the table's WATERMARK, which such a query does not need.
             (Some(_), ScanTime::Processing) if self.watermark_column.is_some() => {
                 (self.time, self.watermark_column) = (Some(time), None);
             }

@@ -1,5 +1,5 @@
-//! Carries the declared types of tables, and those of computed times, up through the operators.
-//! Casts the results to the types of the target.
+//! Propagates the declared types of tables, and the types of computed times, up through the
+//! operators. Casts the results to the types of the target table.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::expr::{SqlType, TypeKind};
@@ -16,8 +16,8 @@ use crate::expression::{InnerAggregates, ResultName, StaticType, is_integer_aver
 type Types = Vec<(String, DeclaredType)>;
 
 impl Relation {
-    /// Resolves the expressions of each operator against the columns of its inputs, from the scans
-    /// up, and keeps the types that result. The operators must not change afterwards.
+    /// Resolves the expressions of each operator against its input columns, from the scans up, and
+    /// caches the resulting types. The operators must not change afterwards.
     pub fn derive_types(&mut self, has_legacy_planner: bool) {
         for input in &mut self.inputs {
             input.derive_types(has_legacy_planner);
@@ -72,7 +72,7 @@ impl Relation {
         scope
     }
 
-    /// The types of the columns that this operator makes.
+    /// The types of the columns that this operator produces.
     fn own_types(&self, below: &[InputName], projection: &mut Projection) -> Types {
         let integer = |name: &String| (name.clone(), DeclaredType::BIGINT);
         let has_legacy_planner = projection.naming.has_legacy_planner;
@@ -104,7 +104,8 @@ impl Relation {
                     let declared = compiled.map(|(it, _)| it.declared_type());
                     (column.name.clone(), declared.unwrap_or_default())
                 }));
-                // A column of the same name hides that of the window.
+                // Insert these before the window columns, so that one with the same name takes
+                // precedence.
                 types.splice(own_groups..own_groups, own);
                 types
             }
@@ -191,9 +192,9 @@ impl Relation {
         truncations.collect()
     }
 
-    /// Casts the columns of the results to the integer and decimal types of a target, unless they
-    /// have no more fraction digits anyway, and to its rows. Returns false, and changes nothing, if
-    /// a group of an aggregation needs a cast: that takes a projection above it.
+    /// Casts result columns to the target's ROW types, and to its integer and decimal types unless
+    /// their scale already fits. Returns false, and changes nothing, if a grouping column needs a
+    /// cast, since that requires a projection above the aggregation.
     pub fn cast_to(&mut self, target: &[(String, DeclaredType)], format: StateFormat) -> bool {
         let scope = self.typed_scope(format.is_legacy());
         let cast_of = |column: &NamedScalar| {
@@ -233,7 +234,7 @@ fn exact_type(declared: &DeclaredType) -> Option<SqlType> {
     })
 }
 
-/// The types of the columns that UNNEST makes of a list.
+/// The types of the columns that UNNEST produces from an array or a map.
 fn element_types(names: &[String], list: DeclaredType) -> Types {
     let names = names.iter().cloned();
     match list {
@@ -258,7 +259,7 @@ fn column_types(columns: &[NamedScalar], projection: &mut Projection) -> Types {
     columns.iter().map(typed).collect()
 }
 
-/// The compiler reports the errors in an expression later.
+/// The type of an expression. Errors are ignored here, since the compiler reports them later.
 fn type_of(expression: &Scalar, projection: &mut Projection) -> DeclaredType {
     let has_legacy_planner = projection.naming.has_legacy_planner;
     let compiled = expression.compile(projection);

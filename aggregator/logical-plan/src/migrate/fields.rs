@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 use streamgauge_common::yaml::{Kind, documents};
 
-/// `edit` changes and adds fields of the declaration, which it gets as JSON.
+/// Returns `text` after `edit`, which receives the declaration as JSON, has changed or added
+/// fields.
 pub fn with_fields(text: &str, edit: impl FnOnce(Value) -> Option<Value>) -> Option<String> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let text = text.replace('\r', "\n");
@@ -27,7 +28,7 @@ pub fn with_fields(text: &str, edit: impl FnOnce(Value) -> Option<Value>) -> Opt
     let is_content = |line: &&str| !is_comment(line) && !["---", "..."].contains(&line.trim_end());
     let mut out = Vec::from_iter(lines.iter().map(ToString::to_string));
     let mut end = lines.len();
-    // New fields come before the last one, which may be a block scalar that takes all lines.
+    // Insert new fields before the last one, which may be a block scalar that runs to the end.
     let fields = explicit.as_object()?;
     let mut added = Some(fields.iter().filter(|it| written.get(it.0).is_none()));
     for (key, _) in entries.iter().rev() {
@@ -62,7 +63,7 @@ fn in_flow_style(value: &Value) -> String {
                 Vec::from_iter(fields.iter().map(field)).join(", ")
             )
         }
-        // JSON is YAML too.
+        // JSON is valid YAML.
         other => other.to_string(),
     }
 }

@@ -17,8 +17,8 @@ use crate::declaration::{StateFormat, StoredJob};
 const NEVER: &str = "1000y";
 const DAY_MS: u128 = 86_400_000;
 
-/// The job that the first release has stored with this text. A text that is not YAML has never
-/// run, and stays as it is.
+/// Converts a declaration stored by the first release into a job. Text that is not valid YAML has
+/// never run, and is left unchanged.
 pub fn of_first_release(text: &str) -> StoredJob {
     let explicit = with_fields(text, explicit_fields);
     StateFormat::LEGACY.apply_to(StoredJob::new(explicit.as_deref().unwrap_or(text)))

@@ -1,11 +1,11 @@
-//! Serializes a [`StoredJob`], and reads those of earlier releases. From `metadata.version` 35 on,
-//! a job is a record:
+//! Serializes a [`StoredJob`], and reads the jobs of earlier releases. From `metadata.version` 35
+//! on, a job is stored as a record:
 //!
 //! ```text
 //! {"text":"topic: t\n…","bindings":{"tables":["totals"]},"state_format":4}
 //! ```
 //!
-//! Below that it is a string: the text, and one of these comments as its last line.
+//! Below that version, a job is a string: its text, with one of these comments as the last line.
 //!
 //! ```text
 //! # streamgauge: bindings {"tables":["totals"],"planner":4}
@@ -47,7 +47,7 @@ pub enum Encoded {
 }
 
 impl Encoded {
-    /// `unmarked` is the state format that a comment leaves out.
+    /// Encodes a job. The trailing comment omits the state format if that equals `unmarked`.
     fn of(job: &StoredJob, unmarked: StateFormat) -> Encoded {
         match job.is_record {
             true => Encoded::Record {
@@ -98,8 +98,8 @@ impl<'d> Deserialize<'d> for StoredJob {
     }
 }
 
-/// For `#[serde(with)]` on the jobs before the source of alert rules. Their comments leave out the
-/// current state format instead of the first.
+/// For `#[serde(with)]` on the jobs upstream of the source of alert rules. Their trailing comments
+/// omit the state format if it is `LEVEL_34`, rather than `LEGACY`.
 pub mod upstream_jobs {
     use super::*;
 
@@ -118,8 +118,8 @@ pub mod upstream_jobs {
     }
 }
 
-/// A text without the comments of this module. A submitted text must lose them, or they would be
-/// read back as its bindings.
+/// Strips this module's trailing comments from a text. A submitted text must be stripped, or those
+/// comments would be read back as its bindings.
 pub fn as_written(mut text: &str) -> &str {
     while let Some(written) = (text.strip_suffix(FIRST_RELEASE)).or_else(|| Some(split(text)?.0)) {
         text = written;

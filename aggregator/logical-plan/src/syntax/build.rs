@@ -1,6 +1,7 @@
-//! Makes new nodes, each at the place of the word that it stands for.
+//! Builds new syntax nodes, each at the source position of the word that it replaces.
 //!
-//! Their spelling can name a column of keys, so its white space must not change.
+//! The text of these nodes can become the name of a key column, so their white space must not
+//! change.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -13,7 +14,7 @@ use super::expr::{Binding, ColumnId, Expr, Kind, Piece, pieces};
 use super::token::Token;
 use crate::declaration::Text;
 
-/// A keyword or a name, with its place in the file.
+/// A keyword or a name, with its position in the file.
 #[derive(Clone, Debug)]
 pub struct Word(pub Rc<Token>);
 
@@ -53,7 +54,7 @@ impl Word {
         self.0.refuse(reason)
     }
 
-    /// Another name at this place.
+    /// A word with the given name, at this word's source position.
     pub fn named(&self, name: &str) -> Word {
         Word::of(&self.0.named(name))
     }
@@ -62,12 +63,12 @@ impl Word {
         Expr::leaf(Kind::Column { is_field: false }, &[self.0.named(name)])
     }
 
-    /// A column that has its meaning only without quotes, such as `_time`.
+    /// An unquoted reference to a column such as `_time`, which loses its meaning if quoted.
     pub fn system_column(&self, name: &str) -> Expr {
         Expr::leaf(Kind::Column { is_field: false }, &[self.0.replaced(name)])
     }
 
-    /// A bound column of a table in FROM, after the name of that.
+    /// A reference to the column `table.name`, already bound to that table in FROM.
     pub fn column_of(&self, table: &str, name: &str) -> Expr {
         let mut expr = self.column(name).qualified_by(table);
         let column = ColumnId {
@@ -99,7 +100,7 @@ impl Word {
         )
     }
 
-    /// `call OVER (PARTITION BY … ORDER BY …)`
+    /// Builds `call OVER (PARTITION BY … ORDER BY …)`.
     pub fn over(&self, call: &Expr, partition_by: &[Expr], order_by: &[Expr]) -> Expr {
         let open = if partition_by.is_empty() {
             "("
@@ -134,7 +135,7 @@ impl Word {
         self.node(Kind::Nested, "( ? )", &[inner])
     }
 
-    /// The operands must bind more tightly than the operator, and there must be at least one.
+    /// Joins one or more operands with `operator`. They must bind more tightly than it does.
     pub fn infix(&self, operator: &str, operands: &[Expr]) -> Expr {
         match operands {
             [only] => only.clone(),
@@ -145,7 +146,7 @@ impl Word {
         }
     }
 
-    /// Spaces separate the words of the template, in which each `?` stands for an operand.
+    /// Builds a node from a template of space-separated words, in which each `?` is an operand.
     pub fn node(&self, kind: Kind, template: &str, operands: &[Expr]) -> Expr {
         Expr::new(kind, self.parts(template, operands))
     }
@@ -186,7 +187,7 @@ impl Word {
 }
 
 impl Expr {
-    /// A column in the place of this expression, with the same white space before it.
+    /// A column reference to replace this expression, with the same leading white space.
     pub fn renamed(&self, name: &str) -> Expr {
         Expr::leaf(
             Kind::Column { is_field: false },
@@ -204,7 +205,7 @@ impl Expr {
         new
     }
 
-    /// The same expression, as the replacement of this part of the text.
+    /// Marks this expression as the replacement for the tokens in `span`.
     pub fn with_span(mut self, span: Range<usize>) -> Expr {
         Rc::make_mut(&mut self.0).replaces = Some(span);
         self
@@ -221,7 +222,7 @@ impl Expr {
         )
     }
 
-    /// The same node with another first operand.
+    /// A copy of this node with `operand` as its first operand.
     pub fn with_operand(&self, operand: Expr) -> Expr {
         let mut new = self.clone();
         if let Some(first) = new.operands_mut().next() {

@@ -6,22 +6,22 @@ use std::rc::Rc;
 
 use super::table_nodes::TableDefinition;
 
-/// Precedes the key of an abbreviation, which applies only if nothing else has that name.
+/// The key prefix of an abbreviated name, which applies only if nothing else has that name.
 const ABBREVIATION: &str = "*.";
 
-/// The meaning of a name in FROM, unless it is that of a topic.
+/// What a name in FROM refers to, if it is not a topic.
 #[derive(Clone)]
 pub enum Named {
     Table(Rc<TableDefinition>),
-    /// The position in [`super::Script::views`].
+    /// An index into [`super::Script::views`].
     View(usize),
-    /// Hides the earlier definitions of its name.
+    /// A dropped name, which hides its earlier definitions.
     Dropped,
     /// A USE statement, which applies to the names after it.
     Use(Namespace),
 }
 
-/// A name, and its meaning. Later ones hide earlier ones, and a view sees only those before it.
+/// A name and its definition. Later ones shadow earlier ones, and a view can use only earlier ones.
 pub type Definition = (String, Named);
 
 /// The current catalog and database.
@@ -32,7 +32,7 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// The namespace after these definitions.
+    /// The namespace set by the last USE in `known`, or the default one.
     pub fn after(known: &[Definition]) -> Namespace {
         let used = known.iter().rev().find_map(|(_, named)| match named {
             Named::Use(namespace) => Some(namespace.clone()),
@@ -48,7 +48,7 @@ impl Namespace {
         }
     }
 
-    /// `name` is `database` or `catalog.database`.
+    /// The namespace after `USE name`, where `name` is `database` or `catalog.database`.
     pub(super) fn with_database(&self, name: &str) -> Namespace {
         let (catalog, database) = name.split_once('.').unwrap_or((&self.catalog, name));
         Namespace {
@@ -66,7 +66,7 @@ impl Namespace {
     }
 }
 
-/// The definition of a table or a view. `None` if the name is that of a topic.
+/// Finds the definition of a table or a view. Returns `None` if the name refers to a topic.
 pub fn find_definition<'k>(known: &'k [Definition], name: &str) -> Option<&'k Definition> {
     let (key, short) = (Namespace::after(known).key(name), abbreviation(name));
     let all = || known.iter();
@@ -76,7 +76,7 @@ pub fn find_definition<'k>(known: &'k [Definition], name: &str) -> Option<&'k De
         .filter(|(_, named)| matches!(named, Named::Table(_) | Named::View(_)))
 }
 
-/// Lets `b.c` and `c` stand for `a.b.c`, unless they abbreviate another name too.
+/// Registers `b.c` and `c` as abbreviations of `a.b.c`, unless they also abbreviate another name.
 pub(super) fn abbreviate(known: &mut Vec<Definition>, name: &str, named: &Named) {
     let dots = name.rmatch_indices('.').take(2);
     for key in dots.filter_map(|(at, _)| name.get(at + 1..).map(abbreviation)) {

@@ -1,4 +1,4 @@
-//! Puts literals in the place of `now()` and the other names of the current time.
+//! Replaces `now()` and the other current-time functions with literals.
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use sqlparser::tokenizer::Token as TokenKind;
@@ -14,7 +14,7 @@ pub(super) fn at_time(tokens: &[Token], now_ms: i64, zone: Option<&str>) -> Vec<
 }
 
 impl Expr {
-    /// The value at a moment, as an expression.
+    /// Converts the expression to a scalar, with `now_ms` as the current time.
     pub fn at_time(&self, now_ms: i64, zone: Option<&str>) -> Scalar {
         Expr::leaf(Kind::Other, &at_time(&self.to_tokens(), now_ms, zone)).to_scalar(zone)
     }
@@ -63,7 +63,7 @@ fn clock(tokens: &[Token], now_ms: i64, zone: Option<&str>) -> Replacement {
         ("current_time" | "localtime", _) => vec![string(local()?.time().to_string())],
         ("unix_timestamp", 3) => {
             let seconds = word.sign(TokenKind::Number((now_ms / 1000).to_string(), false));
-            // A number alone would be a position in GROUP BY and ORDER BY.
+            // Add parentheses, since GROUP BY and ORDER BY would read a bare number as a position.
             vec![
                 word.sign(TokenKind::LParen),
                 seconds,

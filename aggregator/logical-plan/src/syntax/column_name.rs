@@ -1,15 +1,15 @@
-//! The column name that a path gives.
+//! Derives a column name from a field path.
 
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
 /// The name of a column that is declared by its path alone: `host` for `tags.host`, and `app_tier`
-/// for `labels['app-tier']`. `None` if the expression is no path, or ends with an index.
+/// for `labels['app-tier']`. `None` if the expression is not a path, or ends with an index.
 pub fn column_name(expression: &str) -> Option<String> {
     column_name_of(&tokens(expression))
 }
 
-/// The same for the tokens of a path, without white space.
+/// Like `column_name`, for the tokens of a path without white space.
 pub(crate) fn column_name_of(tokens: &[Token]) -> Option<String> {
     let [Token::Word(first), rest @ ..] = tokens else {
         return None;
@@ -31,7 +31,7 @@ pub(crate) fn column_name_of(tokens: &[Token]) -> Option<String> {
     (!words.is_empty()).then(|| words.join("_"))
 }
 
-/// The tokens of an SQL text without white space; none if it is not SQL.
+/// Tokenizes SQL and drops the white space. Returns no tokens if tokenizing fails.
 fn tokens(text: &str) -> Vec<Token> {
     let tokens = Tokenizer::new(&GenericDialect {}, text).tokenize();
     let mut tokens = tokens.unwrap_or_default();

@@ -10,7 +10,7 @@ use super::token::Token;
 /// The deepest nesting of types.
 const DEPTH_MAX: usize = 32;
 
-/// A type that is not known leaves the values as they are.
+/// Parses a column type. An unrecognised type becomes `Unknown`, which leaves values unchanged.
 pub fn read(tokens: &[Token]) -> Result<DeclaredType, Refusal> {
     let mut split = Vec::new();
     for token in tokens {
@@ -82,7 +82,7 @@ fn nested(tokens: &[Token], depth: usize) -> Result<DeclaredType, Refusal> {
     Ok(declared)
 }
 
-/// The list in `(…)` or `<…>` with which the tokens begin, if any, and the tokens after it.
+/// Splits the tokens into the items of a leading `(…)` or `<…>` list, if any, and the rest.
 fn parameters(tokens: &[Token]) -> (Vec<&[Token]>, &[Token]) {
     let (mut parameters, mut start, mut depth) = (Vec::new(), 1, 0_usize);
     for (at, token) in tokens.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! Comments that begin with `//`, as in Flink's SQL.
 //!
-//! `//` is also DuckDB's integer division, and stored jobs use it so. It therefore divides wherever
-//! it stands between two operands, and begins a comment everywhere else.
+//! `//` is also DuckDB's integer division, which stored jobs use. So it is a division between two
+//! operands, and begins a comment everywhere else.
 
 use std::borrow::Cow;
 
@@ -14,11 +14,11 @@ use super::cursor::{AFTER_TABLE, CLAUSES};
 use super::token::Walk;
 use crate::declaration::Text;
 
-/// How far after a `//` its divisor is examined.
+/// How many bytes after a `//` are examined to decide whether a divisor follows.
 const LOOKAHEAD_BYTES: usize = 256;
 /// The keywords that begin an operand of several words.
 const PREFIXES: &str = "CASE NOT INTERVAL RUNNING FINAL";
-/// The keywords that can follow an operand, beside those that begin a clause or a join.
+/// The keywords that can follow an operand, other than those that begin a clause or a join.
 const AFTER_OPERAND: &str = "ABSENT AFTER ALL AND ANY AS ASC ASOF AT BETWEEN COLLATE COMMENT DEFINE \
     DESC DIV ELSE END ESCAPE EXCLUDE FOLLOWING GROUPS IGNORE ILIKE IN IS ISNULL LIKE \
     MATCH_CONDITION MEASURES NOT NOTNULL NULL NULLS ONE OR OUTER PATTERN PLACING PRECEDING RANGE \
@@ -33,7 +33,7 @@ enum Meaning {
     Ambiguous,
 }
 
-/// The text with `--` for each `//` that begins a comment. All places in it stay the same.
+/// Replaces each `//` that begins a comment with `--`. Source positions are unchanged.
 pub fn with_dashes(sql: &str) -> Cow<'_, str> {
     let mut respelled = Cow::Borrowed(sql);
     for (at, meaning) in slashes(sql) {
@@ -62,7 +62,7 @@ pub fn warnings(sql: &Text) -> impl Iterator<Item = Refusal> {
     ambiguous.into_iter().chain(folded).map(Refusal::ambiguous)
 }
 
-/// Advice for any error in a statement in which a word follows a `//` that divides.
+/// A hint to add to any error in a statement in which a `//` division is followed by a word.
 pub fn advice_on_slashes(sql: &Text) -> Option<String> {
     let mut slashes = slashes(&sql.text).into_iter();
     let (at, _) = slashes.find(|(at, meaning)| match meaning {
@@ -88,7 +88,7 @@ fn place(sql: &Text, at: usize) -> Text {
     }
 }
 
-/// The position of a line comment that takes several lines of its file.
+/// The offset of a line comment that spans several lines of the file, because YAML folded them.
 fn folded_comment(sql: &Text) -> Option<usize> {
     let text = Some(with_dashes(&sql.text)).filter(|it| it.contains("--"))?;
     let tokens = Tokenizer::new(&GenericDialect {}, &text).tokenize_with_location();
@@ -103,7 +103,7 @@ fn folded_comment(sql: &Text) -> Option<usize> {
     })
 }
 
-/// The position and the meaning of each `//`.
+/// Finds each `//`, and returns its byte offset and whether it is a comment or a division.
 fn slashes(sql: &str) -> Vec<(usize, Meaning)> {
     let (mut found, mut context, mut from) = (Vec::new(), Context::default(), 0);
     while let Some(at) = next_slashes(sql, from) {
@@ -126,8 +126,8 @@ fn slashes(sql: &str) -> Vec<(usize, Meaning)> {
     found
 }
 
-/// The position of the next `//` outside of quotes and comments. The tokens after it are unknown,
-/// since a comment may have a lone apostrophe. So this tokenizes little more than it needs.
+/// The offset of the next `//` outside quotes and comments. Tokenizes little beyond that point,
+/// since the text after it may be a comment with an unmatched apostrophe.
 fn next_slashes(sql: &str, from: usize) -> Option<usize> {
     let rest = &sql[from..];
     let mut length = rest.find("//")? + 2;
@@ -164,10 +164,10 @@ enum Part {
     Other,
 }
 
-/// The tokens before a `//`, as far as they decide its meaning.
+/// The state after the tokens before a `//`, which decides whether it can be a division.
 #[derive(Default)]
 struct Context {
-    /// For the statement, and for each open parenthesis.
+    /// A stack with the current part of the statement and of each open parenthesis.
     parts: Vec<Part>,
     last: Option<Token>,
     ends_operand: bool,
@@ -188,7 +188,8 @@ impl Context {
     fn push(&mut self, token: Token) {
         let last = self.last.take().unwrap_or(Token::EOF);
         let is = |keywords: &str| last != Token::Period && is_any(&token, keywords);
-        // A field may be named like a keyword, so a clause begins only where no operand is due.
+        // A field may be named like a keyword, so a clause begins only where no operand is
+        // expected.
         let is_clause = |keywords: &str| is(keywords) && (self.ends_operand || last == Token::Mul);
         let is_first = matches!(last, Token::EOF | Token::SemiColon);
         let begins_query = is("SELECT") && (is_first || last == Token::LParen || self.ends_operand);
@@ -220,7 +221,8 @@ impl Context {
     }
 }
 
-/// The meaning of a `//` between an operand and this text. Prose or a ruler cannot be a divisor.
+/// Classifies a `//` that follows an operand, by the `text` after it. Prose or a separator line
+/// cannot be a divisor.
 fn meaning_before(text: &str, part: Part) -> Meaning {
     let is_word = |token: &Token| matches!(token, Token::Word(_) | Token::Number(..));
     let continues = |token: &Token| {
@@ -257,7 +259,7 @@ fn meaning_before(text: &str, part: Part) -> Meaning {
     }
 }
 
-/// True for the signs that no operand ends with.
+/// True for the operators and punctuation that cannot end an operand.
 fn is_operator(token: &Token) -> bool {
     let is_sign = |letter: char| "(,;=<>!+-*/%|".contains(letter);
     token.to_string().chars().all(is_sign)

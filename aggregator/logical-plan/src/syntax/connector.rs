@@ -1,6 +1,6 @@
 //! The options of a table: its topic, its formats and its key.
 //!
-//! A table is always a topic of this cluster. Addresses and other client properties are not used.
+//! A table is always a topic of this cluster, so addresses and other client properties are ignored.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::diagnostic::did_you_mean;
@@ -33,7 +33,7 @@ const OPTIONS: [&str; 12] = [
     "changelog.mode",
 ];
 
-/// The beginnings of the options that tune a client or a format.
+/// The prefixes of the options that tune a client or a format.
 const TUNING: [&str; 13] = [
     "properties.",
     "scan.",
@@ -68,9 +68,9 @@ pub struct Sink {
     pub format: ResultFormat,
     pub key: Vec<String>,
     pub has_raw_key: bool,
-    /// True if a record replaces the one before it with its key.
+    /// True if a record replaces the previous record with the same key.
     pub takes_upserts: bool,
-    /// True if Flink would refuse to write a revision to it.
+    /// True if Flink would refuse to write updates to this table.
     pub is_append_only: bool,
 }
 
@@ -130,7 +130,7 @@ impl TableDefinition {
         })
     }
 
-    /// Refuses an option of a format that would change data, and is not implemented.
+    /// Rejects a format option that would change data and is not implemented.
     pub fn check_format_options(&self) -> Result<(), Refusal> {
         for (name, value) in self.options.iter().filter(|_| self.has_strict_options) {
             let own = name
@@ -150,7 +150,7 @@ impl TableDefinition {
         Ok(())
     }
 
-    /// What the job does otherwise than the options say, each with its place.
+    /// Warnings about options that have no effect, each with its source position.
     pub fn warnings(&self) -> Vec<Refusal> {
         let warning = |(name, value): &(Text, Text)| {
             let reason = match name.text.as_str() {
@@ -165,7 +165,7 @@ impl TableDefinition {
         self.options.iter().filter_map(warning).collect()
     }
 
-    /// Without the option, a table has the topic of its name.
+    /// The topics in the option `topic`, which defaults to the table's name.
     pub fn topics(&self) -> Vec<String> {
         let topics = self.option("topic").unwrap_or(&self.name).text.split(';');
         topics.map(|topic| topic.trim().to_owned()).collect()
@@ -182,7 +182,7 @@ impl TableDefinition {
         }
     }
 
-    /// A table without a connector is one of upserts if it has a primary key.
+    /// True for an upsert table. Without a connector, a primary key makes it one by default.
     fn has_upserts(&self) -> bool {
         match self.option("connector") {
             Some(connector) => connector.text == "upsert-kafka",
@@ -190,7 +190,7 @@ impl TableDefinition {
         }
     }
 
-    /// The table as a source.
+    /// Builds the scan that reads this table as a source.
     pub fn scan(&self) -> Result<Scan, Refusal> {
         let topic_pattern = self.option("topic-pattern").cloned();
         let topics = match (&topic_pattern, self.option("topic")) {
@@ -252,7 +252,7 @@ impl TableDefinition {
         Ok(scan)
     }
 
-    /// The columns that only the key of a record has.
+    /// The columns that are stored only in the record key, not in the value.
     fn only_in_key(&self) -> Vec<String> {
         let are_left_out = self.option_is("value.fields-include", "EXCEPT_KEY");
         if are_left_out {
@@ -284,7 +284,7 @@ impl TableDefinition {
         let typed = |(name, kind): &(&String, &DeclaredType)| ((*name).clone(), csv_type(kind));
         let columns = Vec::from_iter(fields.iter().map(typed));
         Ok(match (name, fields.as_slice()) {
-            // This also reads events without the envelope of Kafka Connect.
+            // `ConnectJson` also reads events without the Kafka Connect envelope.
             ("debezium-json", _) => Format::ConnectJson,
             ("maxwell-json" | "canal-json", _) => Format::Json,
             ("debezium-avro-confluent" | "avro-debezium-registry", _) => Format::Avro,
@@ -336,7 +336,8 @@ impl TableDefinition {
         }
     }
 
-    /// Makes the columns that the value lacks read the key. `None` if that needs no format.
+    /// Adds computed columns that read the key-only columns from the record key. Returns the key's
+    /// format, or `None` if none is needed.
     fn key_format(&self, scan: &mut Scan) -> Result<Option<Format>, Refusal> {
         let in_key = self.only_in_key();
         let Some(place) = self.option("key.format").filter(|_| !in_key.is_empty()) else {
@@ -353,7 +354,7 @@ impl TableDefinition {
                 1 => Scalar::word(place, None, "_key"),
                 _ => Scalar::of_key(place, name.strip_prefix(prefix).unwrap_or(name)),
             };
-            // Many producers repeat the key in the value, and some leave the key out.
+            // Fall back to the value: many producers repeat the key there, and some omit the key.
             let value = if has_fields {
                 Scalar::call(place, "coalesce", &[of_key, Scalar::column(place, &[name])])
             } else {
@@ -395,7 +396,8 @@ impl TableDefinition {
             .option("scan.startup.mode")
             .map(|mode| (mode, mode.text.as_str()))
         {
-            // A job is a new consumer group.
+            // A job has no committed offsets, like a new consumer group, so the reset policy
+            // applies.
             None | Some((_, "group-offsets"))
                 if self.has_strict_options
                     && self.option_is("properties.auto.offset.reset", "latest") =>
@@ -412,7 +414,7 @@ impl TableDefinition {
         }
     }
 
-    /// The columns of the table as the target of a query, in the zone of its script.
+    /// The table's columns as the target of `query`. `zone` is the script's time zone.
     pub fn target(&self, query: &Relation, zone: Option<&str>) -> Result<Option<Target>, Refusal> {
         const FORMAT: &str = "json.timestamp-format.standard";
         if !self.has_strict_options || self.physical().next().is_none() {
@@ -477,7 +479,7 @@ impl TableDefinition {
     }
 }
 
-/// The formats whose records name their fields.
+/// Looks up a format whose records have named fields, such as JSON or Avro.
 fn structured(name: &str) -> Option<Format> {
     Some(match name {
         "json" => Format::Json,
@@ -488,7 +490,7 @@ fn structured(name: &str) -> Option<Format> {
     })
 }
 
-/// The formats of lines of text, by their names in YAML.
+/// Looks up a line-based text format by its YAML name.
 fn lines(name: &str) -> Option<Format> {
     let (_, format) = FORMATS.iter().find(|(known, _)| *known == name)?;
     matches!(format, Format::Lines(_)).then(|| (*format).clone())
@@ -512,7 +514,7 @@ fn unknown_format(place: &Text, others: &str) -> Refusal {
     ))
 }
 
-/// The serializer of a column's type.
+/// The plain serializer for a column of this type.
 fn plain(kind: &DeclaredType) -> Plain {
     match kind {
         DeclaredType::Integer { bits: 32 } => Plain::Integer,

@@ -1,4 +1,4 @@
-//! A position in the tokens of a statement. Whatever a job cannot do is refused by name.
+//! A cursor over the tokens of a statement. Errors name the construct that is not supported.
 
 use sqlparser::tokenizer::Token as TokenKind;
 use streamgauge_common::expr::source::EXPRESSION_DEPTH_MAX;
@@ -26,7 +26,7 @@ pub(super) const CLAUSES: [&str; 13] = [
 
 pub(super) const SET_OPERATORS: [&str; 3] = ["UNION", "EXCEPT", "INTERSECT"];
 
-/// The words that begin a join, or otherwise change the table before them.
+/// The keywords that begin a join, or otherwise modify the preceding table.
 pub(super) const AFTER_TABLE: [&str; 17] = [
     "SEMI",
     "ANTI",
@@ -68,7 +68,7 @@ impl<'t> Cursor<'t> {
         self.tokens.get(self.at)
     }
 
-    /// Fails at a '-' that follows a name.
+    /// Rejects a `-` directly after a name, and suggests quoting the hyphenated name.
     pub(super) fn check_no_hyphen(&self) -> Result<(), Refusal> {
         let Some(minus) = self.peek().filter(|token| token.kind == TokenKind::Minus) else {
             return Ok(());
@@ -83,7 +83,7 @@ impl<'t> Cursor<'t> {
         Err(refusal.suggest(format!("write \"{name}\"")))
     }
 
-    /// True if these keywords or signs come next. Spaces separate them.
+    /// True if the next tokens match `phrase`, a space-separated list of keywords or symbols.
     pub(super) fn is_at(&self, phrase: &str) -> bool {
         (self.at..).zip(phrase.split(' ')).all(|(at, word)| {
             let token = self.tokens.get(at);
@@ -111,14 +111,14 @@ impl<'t> Cursor<'t> {
         }
     }
 
-    /// An error at the end of the statement.
+    /// The error for a statement that ends too early.
     pub(super) fn refuse_end(&self, reason: &str) -> Refusal {
         let reason = format!("the statement ends too early: {reason}");
         let last = self.tokens.last();
         last.map_or_else(Refusal::default, |last| last.refuse(reason))
     }
 
-    /// Takes any token. `wanted` says what is missing at the end.
+    /// Consumes the next token. If there is none, the error names `wanted` as expected.
     pub fn next(&mut self, wanted: &str) -> Result<&'t Token, Refusal> {
         let token = self
             .peek()
@@ -127,14 +127,14 @@ impl<'t> Cursor<'t> {
         Ok(token)
     }
 
-    /// Takes all tokens that are left.
+    /// Consumes all remaining tokens.
     pub fn rest(&mut self) -> &'t [Token] {
         let rest = self.tokens.get(self.at..).unwrap_or_default();
         self.at = self.tokens.len();
         rest
     }
 
-    /// Takes `(a, b)`, if a parenthesis comes next.
+    /// Consumes a list of names such as `(a, b)`. Returns none unless `(` is next.
     pub fn names(&mut self) -> Result<Vec<String>, Refusal> {
         let Some(open) = self.peek().filter(|token| token.kind == TokenKind::LParen) else {
             return Ok(Vec::new());
@@ -149,7 +149,7 @@ impl<'t> Cursor<'t> {
         split(self.parenthesised()?).into_iter().map(name).collect()
     }
 
-    /// The tokens up to the first of `ends` that is in no brackets.
+    /// Consumes the tokens before the first of `ends` outside brackets. `name` is used in errors.
     pub fn until(&mut self, name: &str, ends: &[&str]) -> Result<&'t [Token], Refusal> {
         self.scan(name, ends, false)
     }
@@ -231,7 +231,7 @@ impl<'t> Cursor<'t> {
         }
     }
 
-    /// The tokens between the parentheses that come next.
+    /// Consumes a pair of parentheses, and returns the tokens between them.
     pub(super) fn parenthesised(&mut self) -> Result<&'t [Token], Refusal> {
         let open = self.at;
         self.expect("(")?;
@@ -242,7 +242,7 @@ impl<'t> Cursor<'t> {
     }
 }
 
-/// Refuses a token that begins something that jobs do not do, or that is out of place.
+/// The error for a token that is misplaced or begins an unsupported construct.
 pub(super) fn unsupported(token: &Token) -> Refusal {
     let name = token.text().to_ascii_uppercase();
     if token.is_quoted() {

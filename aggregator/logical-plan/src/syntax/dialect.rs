@@ -1,5 +1,5 @@
-//! Respells the forms of other dialects that the readers of clauses would otherwise have to know.
-//! Expressions have theirs in `expression/dialect`.
+//! Rewrites the syntax of other SQL dialects, so that the clause parsers need not handle it. The
+//! equivalent for expressions is in `expression/dialect`.
 //!
 //! | written | becomes |
 //! |---|---|
@@ -23,10 +23,10 @@ pub(super) fn respelled(tokens: &[Token]) -> Vec<Token> {
     (forms.iter()).fold(tokens.to_vec(), |tokens, form| replaced(&tokens, form))
 }
 
-/// The length of a form at the start of some tokens, and the tokens that replace it.
+/// The number of leading tokens that a rewrite rule matched, and the tokens that replace them.
 pub(super) type Replacement = Option<(usize, Vec<Token>)>;
 
-/// Replaces each form that is no member of a path, and no alias.
+/// Applies the rewrite rule `form` at each token, except at path members and aliases.
 pub(super) fn replaced(mut tokens: &[Token], form: &dyn Fn(&[Token]) -> Replacement) -> Vec<Token> {
     let mut written: Vec<Token> = Vec::with_capacity(tokens.len());
     while let Some(first) = tokens.first() {
@@ -73,7 +73,8 @@ fn interval(tokens: &[Token]) -> Replacement {
                 .and_then(Token::name)
                 .and_then(unit_named)
                 .is_some();
-            // The text of `INTERVAL '1:30' MINUTE TO SECOND` would be one by itself.
+            // Skip `INTERVAL '1:30' MINUTE TO SECOND`, whose string would also parse without its
+            // units.
             let is_clock = text.string()?.contains(':');
             (2, of_text(text).filter(|_| !(has_unit && is_clock))?)
         }
@@ -117,7 +118,7 @@ pub(super) fn grouped_digits(tokens: &[Token]) -> Replacement {
     (length > 1).then(|| (length, vec![first.sign(TokenKind::Number(digits, false))]))
 }
 
-/// The call of an aggregate with a second pair of parentheses.
+/// Rewrites `f(a) WITHIN GROUP (ORDER BY x)` and `f(p)(x)` as a call with one argument list.
 fn aggregate(tokens: &[Token]) -> Replacement {
     let [name, open, ..] = tokens else {
         return None;
@@ -131,7 +132,7 @@ fn aggregate(tokens: &[Token]) -> Replacement {
     let end = closing(tokens, second).filter(|_| tokens[second].kind == TokenKind::LParen)?;
     let (first, second) = (&tokens[2..close], &tokens[second + 1..end]);
     let (name, inner) = match is_ordered {
-        // No ORDER BY can stand alone among arguments, as that of `mode()` would.
+        // ORDER BY needs an argument before it, so for `mode()` the sort key becomes the argument.
         true if first.is_empty() => match second.get(2..)? {
             [key @ .., direction] if direction.is("ASC") => (name.clone(), key.to_vec()),
             key => (name.clone(), key.to_vec()),

@@ -1,4 +1,4 @@
-//! Changes to the text of an ad hoc query that make a job read it in the same way.
+//! Edits to the text of an ad hoc query that give it the same meaning when it runs as a job.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,33 +8,35 @@ use sqlparser::tokenizer::Token as TokenKind;
 use super::expr::Expr;
 use super::token::Token;
 
-/// Aliases can double each other. The planner refuses a query long before these bounds.
+/// Limits on alias expansion, which can grow exponentially. The planner rejects a query long before
+/// it reaches them.
 const COPIES_DEEP_MAX: usize = 64;
 const WRITTEN_MAX: usize = 100_000;
 
 /// The edits of one script. All ranges are [spans](Expr::span).
 #[derive(Default)]
 pub struct Edits {
-    /// The end and the new content of each replaced part, by its start.
+    /// The end and the new content of each replaced span, keyed by its start.
     replaced: BTreeMap<usize, (usize, Insertion)>,
-    /// New aliases, by the end of their expressions.
+    /// The aliases to add, keyed by the end position of their expressions.
     aliases: BTreeMap<usize, String>,
 }
 
 enum Insertion {
     Column(Expr),
-    /// Other parts of the text with their own edits, connected by AND.
+    /// Copies of other spans, with their own edits applied, joined by AND.
     Copies(Vec<Range<usize>>),
     InParentheses(Range<usize>),
 }
 
 impl Edits {
-    /// Writes a column as the binder has changed it.
+    /// Replaces a column's text with the binder's rewritten form of it.
     pub fn respell(&mut self, column: &Expr) {
         self.insert(column.span(), Insertion::Column(column.clone()));
     }
 
-    /// Replaces a part by copies of others, which AND connects. Without any, it is deleted.
+    /// Replaces `span` with copies of the expressions `by`, joined by AND. Deletes it if `by` is
+    /// empty.
     pub fn replace(&mut self, span: Range<usize>, by: &[&Expr]) {
         self.insert(
             span,
@@ -42,7 +44,7 @@ impl Edits {
         );
     }
 
-    /// Replaces the first word of an expression by a copy of another in parentheses.
+    /// Replaces the first token of `alias` with a parenthesised copy of `by`.
     pub fn expand(&mut self, alias: &Expr, by: &Expr) {
         let start = alias.span().start;
         self.insert(start..start + 1, Insertion::InParentheses(by.span()));

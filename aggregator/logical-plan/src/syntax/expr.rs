@@ -1,7 +1,7 @@
 //! The syntax tree of an expression.
 //!
-//! It is lossless: a node has its keywords and signs between its operands. So an expression keeps
-//! its spelling through every rewrite, as it must, since columns and keys are named after it.
+//! The tree is lossless: a node keeps the keywords and symbols between its operands. An expression
+//! must keep its original text through every rewrite, since columns and keys are named after it.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -23,10 +23,10 @@ pub struct Expr(pub Rc<Node>);
 pub struct Node {
     pub kind: Kind,
     pub binding: Binding,
-    /// A node has at least one part.
+    /// The node's tokens and operands, in source order. Never empty.
     pub parts: Vec<Piece>,
     pub height: usize,
-    /// The span of the node whose place this one has taken.
+    /// The span of the original node that this one replaces.
     pub replaces: Option<Range<usize>>,
 }
 
@@ -40,19 +40,19 @@ pub enum Piece {
 pub enum Kind {
     /// A name, perhaps with members and constant subscripts.
     Column {
-        /// True if its first name is no table, even if a table is called so.
+        /// True if the first name is a field, even if a table has the same name.
         is_field: bool,
     },
     Literal,
     /// A function with its arguments and its FILTER.
     Call,
-    /// A member or an element of any other value.
+    /// A member or element access on a value other than a column.
     Access,
-    /// A call, and then a [`Kind::Window`] as the last operand.
+    /// A window function call, with a [`Kind::Window`] as its last operand.
     Over {
         ignores_nulls: Option<bool>,
     },
-    /// The operands are the keys of PARTITION BY, and then the sort keys.
+    /// A window definition. Its operands are the PARTITION BY keys, followed by the sort keys.
     Window {
         base: Option<Word>,
         frame: Option<Rc<FrameClause>>,
@@ -66,8 +66,8 @@ pub enum Kind {
     /// Any other list in parentheses.
     Row,
     Not,
-    /// An operator after its first operand, in upper case, such as `NOT IN`. AND and OR take any
-    /// number of operands.
+    /// An infix or postfix operator in upper case, such as `NOT IN`. AND and OR take any number of
+    /// operands.
     Infix(String),
     Subquery(Box<Subquery>),
     /// EXISTS, ANY, SOME, ALL or ARRAY before a subquery.
@@ -76,10 +76,10 @@ pub enum Kind {
     Other,
 }
 
-/// The meaning of a name.
+/// What a name has been resolved to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Binding {
-    /// The node is no name, or one that the planner has made.
+    /// The node is not a name, or is a name that the planner generated.
     #[default]
     None,
     Input {
@@ -88,9 +88,9 @@ pub enum Binding {
     },
     /// A value of an outer query. See [`Subquery::outer`].
     Outer(usize),
-    /// The expression at this position of SELECT.
+    /// An alias for the expression at this position in the SELECT list.
     Alias(usize),
-    /// The same after an aggregation, which may have it as a column.
+    /// Like `Alias`, but after an aggregation, which may already output the value as a column.
     Result(usize),
     /// A column of the result of SELECT DISTINCT.
     Output,
@@ -106,7 +106,7 @@ pub struct ColumnId {
     pub path: Vec<PathStep>,
 }
 
-/// A step of [`Expr::rewritten`].
+/// The callback of [`Expr::rewritten`]. It returns a node's replacement, if it has one.
 type Rewrite<'r, E> = &'r mut dyn FnMut(&Expr, bool) -> Result<Option<Expr>, E>;
 
 impl Expr {
@@ -174,8 +174,8 @@ impl Expr {
         })
     }
 
-    /// Replaces the outermost nodes for which `replace` has another. It also learns whether the
-    /// node stands alone, between commas or brackets.
+    /// Replaces the outermost nodes for which `replace` returns a new node. Its second argument is
+    /// true if the node is delimited on both sides, as by commas or brackets.
     pub fn rewritten<E>(&self, replace: Rewrite<'_, E>) -> Result<Expr, E> {
         self.rewritten_between((true, true), replace)
     }
@@ -209,7 +209,7 @@ impl Expr {
         Ok(new)
     }
 
-    /// Like [`Expr::rewritten`], where nothing can fail.
+    /// Like [`Expr::rewritten`], for a callback that cannot fail.
     pub fn replaced(&self, mut replace: impl FnMut(&Expr) -> Option<Expr>) -> Expr {
         let Ok(new) = self.rewritten::<std::convert::Infallible>(&mut |node, _| Ok(replace(node)));
         new
@@ -223,7 +223,7 @@ impl Expr {
         }
     }
 
-    /// The first operand, such as the value of a sort key. A leaf is its own.
+    /// The first operand, such as the value of a sort key. A leaf returns itself.
     pub fn operand(&self) -> &Expr {
         self.0.parts.iter().find_map(Piece::operand).unwrap_or(self)
     }
@@ -248,7 +248,7 @@ impl Expr {
         matches!(self.kind(), Kind::Call) && self.first().is_any(functions)
     }
 
-    /// The parts between the commas of a call or a list. `None` for a call with FILTER.
+    /// The comma-separated arguments of a call, or items of a list. `None` for a call with FILTER.
     pub fn arguments(&self) -> Option<Vec<Expr>> {
         let is =
             |sign: &'static str| move |it: &Piece| it.token().is_some_and(|it| it.spells(sign));
@@ -294,7 +294,7 @@ impl Expr {
             .any(|it| matches!(it.kind(), Kind::Over { .. }))
     }
 
-    /// True if the expression has a subquery, or the call that the planner puts in its place.
+    /// True if the expression has a subquery, or the call that the planner substitutes for one.
     pub fn has_subquery(&self) -> bool {
         self.nodes().any(|it| match it.kind() {
             Kind::Call => it.first().text().starts_with(SUBQUERY_CALL),
@@ -333,17 +333,17 @@ impl Expr {
         self.only().is_some_and(|it| it.is(word))
     }
 
-    /// True if any name, function or keyword in the expression is spelled so.
+    /// True if any name, function or keyword in the expression is exactly `word`.
     pub fn mentions(&self, word: &str) -> bool {
         self.tokens().iter().any(|(it, _)| it.name() == Some(word))
     }
 
-    /// The same for words without quotes, in any case.
+    /// True if the expression contains one of `words`, unquoted and in any letter case.
     pub fn has_keyword(&self, words: &[&str]) -> bool {
         self.tokens().iter().any(|(it, _)| it.is_any(words))
     }
 
-    /// True if both compute the same: parentheses, letter case and qualifiers do not count.
+    /// True if both expressions are the same, ignoring parentheses, letter case and qualifiers.
     pub fn is_equivalent(&self, other: &Expr) -> bool {
         let (one, other) = (self.unnested(), other.unnested());
         match (one.binding(), other.binding()) {
@@ -399,7 +399,7 @@ impl Expr {
         text_of(&self.to_tokens())
     }
 
-    /// The positions of its tokens in the script, for [`super::Edits`].
+    /// The range of the expression's token indices in the script, for [`super::Edits`].
     pub fn span(&self) -> Range<usize> {
         self.edge(false)..self.edge(true)
     }
@@ -435,7 +435,7 @@ impl Expr {
             .collect()
     }
 
-    /// The flag is true for a name that is known to be a field.
+    /// All tokens in source order, each with a flag that is true for a name known to be a field.
     pub fn tokens(&self) -> Vec<(&Token, bool)> {
         fn add<'e>(expr: &'e Expr, all: &mut Vec<(&'e Token, bool)>) {
             let is_field = matches!(expr.kind(), Kind::Column { is_field: true });

@@ -1,7 +1,8 @@
 //! Parses an expression by precedence climbing.
 //!
-//! It finds the operands, and tells columns from keywords, units and types. Words that it does not
-//! expect stay in the tree, for `lower` to report with all other errors of the declaration.
+//! The parser finds the operands, and distinguishes columns from keywords, units and types.
+//! Unexpected words stay in the tree, so that `lower` reports them with the declaration's other
+//! errors.
 
 use std::rc::Rc;
 
@@ -15,7 +16,7 @@ use super::keywords::BEFORE_VALUES;
 use super::token::{Token, closing, cut, name_as_needed, split, without_parentheses};
 use super::{Parser, Refusal};
 
-/// The greatest height of a tree, with its subqueries. No valid expression is that long.
+/// The maximum height of a tree, including its subqueries. No valid expression reaches it.
 const HEIGHT_MAX: usize = EXPRESSION_TOKENS_MAX / 2 + EXPRESSION_DEPTH_MAX;
 
 const OF_NOT: u8 = 15;
@@ -23,7 +24,7 @@ const OF_COMPARISONS: u8 = 20;
 const OF_SUMS: u8 = 30;
 const OF_PRODUCTS: u8 = 40;
 
-/// The operators that have a value after them, by precedence. Commas separate them.
+/// The binary operators, as a comma-separated list for each precedence.
 const INFIXES: [(u8, &str); 12] = [
     (
         OF_COMPARISONS,
@@ -42,7 +43,7 @@ const INFIXES: [(u8, &str); 12] = [
     (41, "AT TIME ZONE"),
 ];
 
-/// The words and signs among the arguments of a function that a value follows.
+/// The keywords and symbols that precede a value in a function's argument list.
 const SEPARATORS: [&str; 16] = [
     ",", "=>", ":=", ":", "FROM", "FOR", "BY", "PLACING", "VALUE", "DEFAULT", "WHERE", "IN",
     "WHEN", "THEN", "ELSE", "DISTINCT",
@@ -51,7 +52,7 @@ const SEPARATORS: [&str; 16] = [
 type Parsed = Result<Expr, Refusal>;
 
 impl Parser {
-    /// `place` is that of the error if there are no tokens.
+    /// Parses `tokens` as an expression. If there are none, the error is reported at `place`.
     pub fn expression(&mut self, tokens: &[Token], place: &Token) -> Parsed {
         match tokens {
             [] => Err(place.refuse(format!("{} lacks a value", place.text()))),
@@ -59,8 +60,8 @@ impl Parser {
         }
     }
 
-    /// The values in the rest of the tokens, and the words between them. `owner` is the function or
-    /// the keyword before them, in upper case.
+    /// Parses the remaining tokens as operands and the words between them. `owner` is the enclosing
+    /// function or keyword, in upper case.
     fn sequence(&mut self, cursor: &mut Cursor<'_>, owner: &str) -> Result<Vec<Piece>, Refusal> {
         let (mut parts, mut expects_value, mut is_type) = (Vec::new(), true, false);
         while let Some(token) = cursor.peek() {
@@ -86,7 +87,7 @@ impl Parser {
         Ok(parts)
     }
 
-    /// A value, with the operators after it that bind more tightly than `floor`.
+    /// Parses a value and the following operators whose precedence is higher than `floor`.
     fn operand(&mut self, cursor: &mut Cursor<'_>, floor: u8) -> Parsed {
         let first = cursor.clone().next("a value")?;
         if self.operands > 2 * EXPRESSION_DEPTH_MAX {
@@ -105,7 +106,7 @@ impl Parser {
         Ok(left)
     }
 
-    /// Takes so many words, and then a value if there is one.
+    /// Consumes `words` tokens, and then an operand if one follows.
     fn after(
         &mut self,
         cursor: &mut Cursor<'_>,
@@ -135,7 +136,7 @@ impl Parser {
                 return Ok(None);
             }
             parts.extend(self.right_side(cursor, &operator, precedence)?);
-            // An operator that lacks its last operand must stay as it is written.
+            // If the last operand is missing, use `Other`, so that the operator stays as written.
             if parts.last().and_then(Piece::operand).is_some() {
                 Kind::Infix(operator)
             } else {
@@ -171,7 +172,7 @@ impl Parser {
         self.state_format.binds_names() && word.is_any(&["ISNULL", "NOTNULL"])
     }
 
-    /// An operator, and its operands after the first.
+    /// Consumes an infix operator and the operands to its right.
     fn right_side(
         &mut self,
         cursor: &mut Cursor<'_>,
@@ -265,7 +266,8 @@ impl Parser {
             return Ok(Expr::new(Kind::Quantified, parts));
         }
         parts.extend(self.bracketed(cursor, &name.text().to_ascii_uppercase())?);
-        // In a pattern, the second argument of these two is a number of rows.
+        // A non-constant second argument is a sort key, not a pattern's row offset, so FIRST and
+        // LAST become `min_by` and `max_by`.
         if let [
             Piece::Token(own),
             _,
@@ -281,7 +283,7 @@ impl Parser {
         {
             *own = own.replaced(if own.is("FIRST") { "min_by" } else { "max_by" });
         }
-        // ClickHouse has a list of parameters before that of the arguments.
+        // ClickHouse has a parameter list before the argument list, as in `quantile(p)(x)`.
         if cursor.is_at("(") {
             parts.extend(self.bracketed(cursor, "QUANTILE")?);
         }
@@ -301,7 +303,7 @@ impl Parser {
         }
     }
 
-    /// An interval, or a column of that name.
+    /// Parses an INTERVAL literal, or a column named `interval` if no value follows.
     fn interval(&mut self, cursor: &mut Cursor<'_>, word: &Token) -> Parsed {
         let is_unit = |token: &Token| token.name().and_then(unit_named).is_some();
         let rest = &cursor.tokens[cursor.at + 1..];
@@ -333,7 +335,7 @@ impl Parser {
         Ok(Expr::new(Kind::Other, parts))
     }
 
-    /// The brackets that come next, with all that is between them.
+    /// Parses the next pair of brackets and everything between them.
     fn bracketed(&mut self, cursor: &mut Cursor<'_>, owner: &str) -> Result<Vec<Piece>, Refusal> {
         let close = closing(cursor.tokens, cursor.at)
             .ok_or_else(|| cursor.refuse_end("a bracket is not closed"))?;
@@ -348,7 +350,8 @@ impl Parser {
         Ok(parts)
     }
 
-    /// Takes a query in parentheses. After IN and the like, it may have further ones around it.
+    /// Parses a parenthesised subquery, if one is next. With `is_tested`, as after IN or EXISTS, it
+    /// may have extra parentheses.
     fn subquery_at(&mut self, cursor: &mut Cursor<'_>, is_tested: bool) -> Option<Expr> {
         let written = cursor.clone().parenthesised().ok()?;
         let inner = if is_tested {
@@ -376,7 +379,7 @@ pub(super) fn taken(cursor: &mut Cursor<'_>, count: usize) -> Vec<Piece> {
     pieces(&cursor.tokens[start..cursor.at])
 }
 
-/// The operator that comes next, with its precedence.
+/// Peeks at the next infix operator, and returns it with its precedence.
 pub(super) fn infix_at(cursor: &Cursor<'_>) -> Option<(String, u8)> {
     let mut cursor = cursor.clone();
     let not = if cursor.take("NOT") { "NOT " } else { "" };
@@ -407,7 +410,7 @@ fn column_at(cursor: &mut Cursor<'_>) -> Expr {
     }
 }
 
-/// True if the next word is no column, although a value could stand in its place.
+/// True if the next word is a keyword of `owner`, in a position where a column could also appear.
 fn is_keyword_in(owner: &str, cursor: &Cursor<'_>) -> bool {
     let [word, next, ..] = &cursor.tokens[cursor.at..] else {
         return false;
@@ -486,7 +489,7 @@ fn type_length(cursor: &Cursor<'_>) -> usize {
     after.at - cursor.at
 }
 
-/// 1, unless a bracket comes next: then the number of tokens up to the one that closes it.
+/// The token count of the next bracketed group, including its brackets, or 1 if none is next.
 fn group_length(cursor: &Cursor<'_>) -> usize {
     let close = cursor
         .peek()

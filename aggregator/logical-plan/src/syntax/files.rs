@@ -11,14 +11,14 @@ const TABLE_NAME_CHARS_MAX: usize = 200;
 /// The files of a statement. A caller that may read them supplies each as a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileTables {
-    /// The statement with a table's name for each path, padded so that errors keep their places.
+    /// The statement with each path replaced by a table name, padded to preserve error positions.
     pub sql: String,
-    /// The table and the path of each file. `data/orders.csv` is the table `orders`.
+    /// The table name and the path of each file. `data/orders.csv` is the table `orders`.
     pub files: Vec<(String, String)>,
 }
 
 impl FileTables {
-    /// Returns `None` if the statement has no string in the place of a table.
+    /// Finds the file paths in `sql`. Returns `None` if no string literal is used as a table.
     pub fn find(sql: &str) -> Option<FileTables> {
         let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let sql = sql.replace('\r', "\n");
@@ -47,7 +47,7 @@ impl FileTables {
     }
 }
 
-/// The clause that a pair of parentheses has reached.
+/// The current clause at one level of parentheses.
 #[derive(Clone, Copy, PartialEq)]
 enum Clause {
     Select,
@@ -55,7 +55,7 @@ enum Clause {
     Other,
 }
 
-/// The first token of each table.
+/// Finds the first token of each table reference in a statement.
 fn tables(tokens: &[Token]) -> Vec<&Token> {
     let (mut clause, mut outer, mut tables) = (Clause::Other, Vec::new(), Vec::new());
     let (mut is_table, mut before) = (false, None::<&Token>);

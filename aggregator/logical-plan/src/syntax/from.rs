@@ -16,8 +16,8 @@ const JOINS: [&str; 8] = [
     ",", "JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL",
 ];
 
-/// The words with which other dialects begin a join that gives other rows than JOIN alone. They are
-/// no keywords here. A hint such as HASH changes no row, and may be read as an alias.
+/// Join modifiers of other dialects that change which rows a JOIN returns. They are not keywords
+/// here. Hints such as HASH are not listed: they do not change the rows, so may be read as aliases.
 const OTHER_JOINS: [&str; 6] = ["ANY", "ASOF", "OUTER", "PASTE", "POSITIONAL", "SPLICE"];
 
 impl Parser {
@@ -29,7 +29,7 @@ impl Parser {
             return Ok(FromClause::default());
         }
         let from = cursor.expect("FROM")?;
-        // Parentheses around joins all open before the first table.
+        // Enter any parentheses around joins. They can only open before the first table.
         let is_join = |tokens: &&[Token]| {
             cut(tokens, &["JOIN"]).is_some() && cut(tokens, &["SELECT"]).is_none()
         };
@@ -98,7 +98,7 @@ impl Parser {
             cursor.expect("JOIN")?;
         }
         join.table = self.table(cursor, word)?;
-        // This is Snowflake's spelling, in which the join is outer and ON is optional.
+        // MATCH_CONDITION is Snowflake's syntax, in which the join is outer and ON is optional.
         if join.is_asof && cursor.take("MATCH_CONDITION") {
             join.kind = JoinKind::Left;
             join.match_condition = Some(self.expression(cursor.parenthesised()?, word)?);
@@ -210,7 +210,7 @@ impl Parser {
             return Err(unsupported(first));
         }
         let (topic, function) = if cursor.is_at_call() {
-            // `TABLE(f(…))` is SQL's way to call a table function; Flink takes `f(…)` too.
+            // `TABLE(f(…))` is the standard syntax for a table function; Flink also accepts `f(…)`.
             let call = if cursor.take("TABLE") {
                 cursor.parenthesised()?
             } else {
@@ -242,7 +242,7 @@ impl Parser {
     }
 }
 
-/// See [`Table::whole_topic`].
+/// True for `SELECT * FROM topic`, with at most a WHERE clause. See [`Table::whole_topic`].
 fn is_whole_topic(tokens: &[Token]) -> bool {
     let mut cursor = Cursor::new(tokens);
     cursor.take("SELECT * FROM")
@@ -263,7 +263,7 @@ impl<'t> Cursor<'t> {
             .is_some_and(|next| next.kind == TokenKind::LParen)
     }
 
-    /// Takes a name and the parentheses after it.
+    /// Consumes a name and the parenthesised list after it.
     fn call(&mut self) -> Result<&'t [Token], Refusal> {
         let start = self.at;
         self.at += 1;
@@ -275,7 +275,7 @@ impl<'t> Cursor<'t> {
         self.peek().is_some_and(is_asof) && self.take("ASOF")
     }
 
-    /// Takes tokens with dots between them.
+    /// Consumes a dotted path such as `a.b.c`.
     pub fn path(&mut self) -> &'t [Token] {
         let start = self.at;
         self.at += 1;

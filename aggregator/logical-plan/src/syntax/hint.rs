@@ -40,7 +40,7 @@ impl Hint {
     }
 }
 
-/// The text in upper case, with spaces in place of the arguments.
+/// Converts the hints to upper case and blanks out their arguments, leaving only their names.
 fn names(text: &str) -> String {
     let (mut depth, mut is_quoted) = (0_usize, false);
     let letters = text.chars().map(|letter| {

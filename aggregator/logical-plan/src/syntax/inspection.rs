@@ -1,4 +1,4 @@
-//! The statements that inspect topics and queries, and run none.
+//! The statements that inspect topics and queries without running a query.
 
 use sqlparser::tokenizer::Token as TokenKind;
 
@@ -14,12 +14,12 @@ pub enum Inspection {
     ShowTables,
     /// `DESCRIBE`, with the topic.
     Describe(String),
-    /// `EXPLAIN`, with the script. Spaces replace the keyword, so that errors keep their places.
+    /// `EXPLAIN`, with the script. The keyword is blanked out, to preserve error positions.
     Explain(String),
 }
 
 impl Inspection {
-    /// Returns `None` for any other text, valid or not.
+    /// Parses an inspection statement. Returns `None` for any other text, valid or not.
     pub fn parse(sql: &str) -> Option<Inspection> {
         let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let sql = sql.replace('\r', "\n");
@@ -49,7 +49,7 @@ impl Inspection {
     }
 }
 
-/// The error for such a statement in a job, or in another form.
+/// Rejects a SHOW, DESCRIBE or EXPLAIN statement that is in a job or has an unsupported form.
 pub(super) fn refuse(first: &Token) -> Result<(), Refusal> {
     if !first.is_any(&["SHOW", "DESCRIBE", "DESC", "EXPLAIN"]) {
         return Ok(());
@@ -60,7 +60,7 @@ pub(super) fn refuse(first: &Token) -> Result<(), Refusal> {
     ))
 }
 
-/// A name with hyphens needs no quotes here, since it cannot be a subtraction.
+/// Reads the topic name after DESCRIBE. Hyphens need no quotes, as they cannot be subtractions.
 fn topic_of(name: &[Token]) -> Option<String> {
     let written = name.first().map(|_| token::text_of(name).text)?;
     let topic = match name.iter().any(Token::is_quoted) {

@@ -1,4 +1,4 @@
-//! Reads `INTERVAL '1' MINUTE` and the other forms of SQL's intervals of days and less.
+//! Parses `INTERVAL '1' MINUTE` and SQL's other day-time intervals.
 
 use sqlparser::tokenizer::Token as TokenKind;
 use streamgauge_common::timestamp::interval::{has_fixed_length, milliseconds, months, singular};
@@ -11,7 +11,7 @@ use super::token::{Token, text_of};
 /// The longest interval of a join or a pattern: 100 years.
 pub const REACH_MS_MAX: i64 = 36_525 * 86_400_000;
 
-/// The interval in milliseconds. `function` is the place of an error if there is no other.
+/// Parses an interval into milliseconds. If `tokens` is empty, the error is reported at `function`.
 pub fn interval(tokens: &[Token], function: &Token) -> Result<i64, Refusal> {
     let first = tokens.first().unwrap_or(function);
     let refuse = |reason: String| {
@@ -20,7 +20,7 @@ pub fn interval(tokens: &[Token], function: &Token) -> Result<i64, Refusal> {
         refusal
     };
     let written = text_of(tokens).text;
-    // The precision, as in DAY(3) TO SECOND(3), does not change the value.
+    // Skip any precision, as in DAY(3) TO SECOND(3), since it does not change the value.
     let mut plain = Vec::new();
     let mut depth = 0_usize;
     for token in tokens {
@@ -65,7 +65,7 @@ impl Expr {
         interval(&self.to_tokens(), self.first())
     }
 
-    /// `None` unless the expression is an interval of years and months.
+    /// The number of months in a year-month interval. `None` for any other expression.
     pub fn interval_months(&self) -> Option<i64> {
         match &self.to_tokens()[..] {
             [_, value, unit] => months(value.string()?, unit.text(), unit.text()),
@@ -74,7 +74,7 @@ impl Expr {
         }
     }
 
-    /// Makes an INTERVAL of a text such as `'1 minute'`.
+    /// Converts a string such as `'1 minute'` to an INTERVAL. Other expressions are unchanged.
     pub fn as_interval(&self) -> Expr {
         let text = self.first();
         match self.string() {

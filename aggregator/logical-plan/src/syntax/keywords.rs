@@ -1,4 +1,4 @@
-//! Decides for a few words whether they are keywords, before a statement is cut into clauses.
+//! Decides whether certain ambiguous words are keywords, before a statement is split into clauses.
 
 use sqlparser::tokenizer::Token as TokenKind;
 
@@ -9,7 +9,7 @@ use super::token::Token;
 /// The phrases with which an ASOF join can begin.
 pub(super) const ASOF_JOINS: [&str; 3] = ["ASOF JOIN", "ASOF LEFT", "ASOF INNER"];
 
-/// True for the word ASOF of a join. To the legacy planner it is an alias.
+/// True for an ASOF that is marked as a join keyword. The legacy planner reads it as an alias.
 pub(super) fn is_asof(token: &Token) -> bool {
     matches!(&token.kind, TokenKind::Placeholder(word) if word == "ASOF")
 }
@@ -29,7 +29,7 @@ pub(super) fn mark_asof_joins(tokens: &mut [Token]) {
     }
 }
 
-/// The EXCEPT of `* EXCEPT (a, b)` is no set operation.
+/// Marks the EXCEPT in `* EXCEPT (a, b)`, so that it is not parsed as a set operation.
 pub(super) fn mark_exclusions(tokens: &mut [Token]) {
     for at in 0..tokens.len() {
         if let [before, star, word, open, ..] = &mut tokens[at..]
@@ -44,7 +44,7 @@ pub(super) fn mark_exclusions(tokens: &mut [Token]) {
     }
 }
 
-/// The clause OFFSET has a count after it. Any other such word is a name.
+/// Quotes each OFFSET that is a name. Unlike the OFFSET clause, it has no count after it.
 pub(super) fn quote_offsets(tokens: &mut [Token]) {
     for at in 0..tokens.len() {
         if let [before, word, rest @ ..] = &mut tokens[at..]
@@ -60,7 +60,7 @@ pub(super) fn quote_offsets(tokens: &mut [Token]) {
     }
 }
 
-/// The expression parser takes INTERVAL for a keyword even beside a dot.
+/// Quotes INTERVAL next to a dot, where the expression parser would read it as a keyword.
 pub(super) fn quote_members(tokens: &mut [Token]) {
     for at in 0..tokens.len() {
         match &mut tokens[at..] {
@@ -84,13 +84,13 @@ fn ends_value(token: &Token) -> bool {
     }
 }
 
-/// The words in an expression that a value follows.
+/// The keywords in an expression that are followed by a value.
 pub(super) const BEFORE_VALUES: [&str; 21] = [
     "AND", "OR", "NOT", "IS", "IN", "LIKE", "ILIKE", "BETWEEN", "CASE", "WHEN", "THEN", "ELSE",
     "FROM", "DISTINCT", "ESCAPE", "AS", "ANY", "ALL", "INTERVAL", "TO", "DIV",
 ];
 
-/// Names our spelling where a statement has that of ClickHouse, QuestDB or InfluxDB.
+/// Rejects the gap-filling syntax of ClickHouse, QuestDB and InfluxDB, and suggests ours.
 pub(super) fn refuse_other_spellings(tokens: &[Token]) -> Result<(), Refusal> {
     let mut is_grouped = false;
     for (at, token) in tokens.iter().enumerate() {

@@ -1,10 +1,10 @@
 //! Parses SQL into a syntax tree: `tree.rs` has its statements, and `expr.rs` its expressions.
 //!
-//! The tree is not that of `sqlparser`, for two reasons. That one has a place for everything that
-//! any database understands, and each part that a job cannot do would have to be looked for and
-//! refused. And it loses the spelling of expressions, after which the keys of results are named.
-//! Only its tokenizer is used. `lower` makes the tree of an expression that is compiled.
-//! Tokens do not leave this folder.
+//! The syntax tree of `sqlparser` is not used, for two reasons. It covers the syntax of every
+//! database, so each construct that jobs do not support would have to be found and rejected. And it
+//! loses the original text of expressions, after which result keys are named. Only its tokenizer is
+//! used. `lower` converts an expression to the tree that is compiled. Tokens are private to this
+//! folder.
 
 mod build;
 mod catalog;
@@ -89,7 +89,7 @@ pub struct SqlText {
     tokens: Vec<Token>,
     text: Text,
     pub state_format: StateFormat,
-    /// `None` is UTC.
+    /// The script's time zone. `None` is UTC.
     pub zone: Option<String>,
 }
 
@@ -103,7 +103,8 @@ impl SqlText {
         Ok(SqlText::new(tokens, sql, state_format, zone))
     }
 
-    /// `zone` applies unless the text sets one. `now_ms` is the value of `now()`.
+    /// Tokenizes an ad hoc query. `zone` applies unless the text sets one. `now_ms` is the value of
+    /// `now()`.
     pub fn of_query(
         sql: &Text,
         zone: Option<&str>,
@@ -147,7 +148,7 @@ impl SqlText {
         Script::read(&self.tokens, &self.text, &mut parser)
     }
 
-    /// All words but the names of functions, and those in this part of the text.
+    /// All words in the script, except function names and the tokens in the range `except`.
     pub fn names(&self, except: &Range<usize>) -> BTreeSet<String> {
         let is_called = |it: &Token| {
             self.tokens
@@ -176,13 +177,13 @@ impl SqlText {
         )
     }
 
-    /// The script with its line breaks, after a statement that sets its time zone.
+    /// Prints the script with its line breaks, preceded by a statement that sets its time zone.
     pub fn print(&self) -> Text {
         laid_out(&zone::with_setting(&self.tokens, self.zone.as_deref()))
     }
 }
 
-/// The names that a script, or an expression, has in quotes.
+/// The quoted identifiers in a script or an expression.
 pub fn quoted_names(sql: &Text) -> Vec<String> {
     let tokens = tokenize(sql).unwrap_or_default();
     tokens

@@ -32,7 +32,7 @@ pub struct FrameClause {
 pub enum FrameBound {
     CurrentRow,
     Unbounded,
-    /// The word is PRECEDING or FOLLOWING.
+    /// An offset from the current row, and the keyword PRECEDING or FOLLOWING.
     Distance(Expr, Word),
 }
 
@@ -61,7 +61,8 @@ impl Expr {
 }
 
 impl Parser {
-    /// Reads what follows the arguments of a window function.
+    /// Parses the OVER clause, and any IGNORE or RESPECT NULLS, after a window function's
+    /// arguments.
     pub fn over(
         &mut self,
         mut call: Vec<Piece>,
@@ -70,7 +71,7 @@ impl Parser {
     ) -> Result<Expr, Refusal> {
         let is = |part: &Piece, words: &[&str]| part.token().is_some_and(|it| it.is_any(words));
         let mut ignores_nulls = None;
-        // DuckDB and BigQuery have the words inside the parentheses.
+        // DuckDB and BigQuery put IGNORE NULLS and RESPECT NULLS inside the parentheses.
         if let Some(at) = call
             .windows(2)
             .position(|it| is(&it[0], &["IGNORE", "RESPECT"]) && is(&it[1], &["NULLS"]))
@@ -81,7 +82,7 @@ impl Parser {
         if cursor.take("IGNORE NULLS") {
             ignores_nulls = Some(true);
         } else if cursor.take("RESPECT NULLS") && !self.state_format.is_legacy() {
-            // The legacy planner has always passed over these words.
+            // The legacy planner ignores RESPECT NULLS.
             ignores_nulls = Some(false);
         }
         call.extend(taken(cursor, 1));
@@ -101,7 +102,7 @@ impl Parser {
         Ok(Expr::new(Kind::Over { ignores_nulls }, call))
     }
 
-    /// Takes the definition of a window with its parentheses. `name` is the place of errors.
+    /// Parses a parenthesised window definition. Errors are reported at `name`.
     pub fn window(&mut self, outer: &mut Cursor<'_>, name: &Token) -> Result<Expr, Refusal> {
         let mut parts = taken(&mut outer.clone(), 1);
         let (head, frame) = split_off(outer.parenthesised()?);
@@ -180,7 +181,8 @@ impl Parser {
     }
 }
 
-/// Splits the definition of a window before its frame. The units are no reserved words.
+/// Splits a window definition before its frame clause. ROWS, RANGE and GROUPS are not reserved
+/// words, so they begin a frame only if a bound follows.
 fn split_off(tokens: &[Token]) -> (&[Token], &[Token]) {
     const BOUNDS: [&str; 4] = ["BETWEEN", "UNBOUNDED", "CURRENT", "INTERVAL"];
     let mut start = 0;
@@ -228,7 +230,7 @@ fn frame_clause(tokens: &[Token]) -> Result<FrameClause, Refusal> {
         .map_or(Ok(frame), |token| Err(unsupported(token)))
 }
 
-/// `open_side` is the only word that UNBOUNDED can have in this bound.
+/// Parses one bound of a frame. `open_side` is the only direction allowed after UNBOUNDED.
 fn frame_bound(cursor: &mut Cursor<'_>, open_side: &str) -> Result<FrameBound, Refusal> {
     if cursor.take("CURRENT ROW") {
         return Ok(FrameBound::CurrentRow);

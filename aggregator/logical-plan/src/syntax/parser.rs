@@ -4,12 +4,12 @@ use streamgauge_common::compilation::Compilation;
 
 use crate::declaration::StateFormat;
 
-/// The state of the recursive descent. Its methods are in the file of each construct.
+/// The state of the recursive descent parser. Its methods are in the file for each construct.
 pub struct Parser {
     pub regex_budget: Compilation,
     pub state_format: StateFormat,
     pub zone: Option<String>,
-    /// The numbers of queries and of operands around the current place.
+    /// The current nesting depths of queries and of operands.
     pub queries: usize,
     pub operands: usize,
     /// The greatest height of an expression in the current subquery.

@@ -19,7 +19,7 @@ impl Expr {
         self.nodes().filter(|it| it.is_column())
     }
 
-    /// The names of a column up to its first subscript. Empty for any other node.
+    /// The dotted names of a column, up to its first subscript. Empty for any other node.
     pub fn names(&self) -> Vec<&str> {
         let tokens = self.0.parts.iter().filter_map(Piece::token);
         let dotted = tokens.take_while(|it| self.is_column() && !it.opens());
@@ -29,12 +29,12 @@ impl Expr {
             .collect()
     }
 
-    /// True for names with only dots between them.
+    /// True for a column that consists only of dotted names, such as `a.b`, without subscripts.
     pub fn is_path(&self) -> bool {
         self.names().len() * 2 == self.0.parts.len() + 1
     }
 
-    /// The name, if the expression is nothing else.
+    /// The column's name, if the expression is a single unqualified name.
     pub fn name(&self) -> Option<&str> {
         self.names().pop().filter(|_| self.0.parts.len() == 1)
     }
@@ -49,7 +49,7 @@ impl Expr {
         )
     }
 
-    /// The steps of a column, so that `a.b` and `a['b']` have the same.
+    /// The path steps of a column. `a.b` and `a['b']` have the same steps.
     pub fn steps(&self) -> Vec<PathStep> {
         let tokens = self.0.parts.iter().filter_map(Piece::token);
         let steps = tokens.filter(|it| !it.opens() && !it.closes() && it.kind != TokenKind::Period);
@@ -66,13 +66,13 @@ impl Expr {
         (is_path(&tokens) && is_column_name(name)).then(|| name.to_owned())
     }
 
-    /// The name that any path gives its column, also one with brackets.
+    /// The column name derived from a path, which may include subscripts.
     pub fn path_name(&self) -> Option<String> {
         let kinds = || Vec::from_iter(self.to_tokens().into_iter().map(|token| token.kind));
         self.field_name().or_else(|| column_name_of(&kinds()))
     }
 
-    /// The column after the name of its table.
+    /// A copy of the column with the qualifier `table.` in front.
     pub fn qualified_by(&self, table: &str) -> Expr {
         self.edited(|tokens| {
             let prefix = [
@@ -84,7 +84,7 @@ impl Expr {
         })
     }
 
-    /// The column with another one in the place of one of its [names](Expr::names).
+    /// A copy of the column with `name` at index `position` of its [names](Expr::names).
     pub fn with_name(&self, position: usize, name: &str) -> Expr {
         self.edited(|tokens| {
             if let Some(token) = tokens.get_mut(2 * position) {
@@ -93,7 +93,7 @@ impl Expr {
         })
     }
 
-    /// The column with a value in the place of its names.
+    /// Replaces the column's leading dotted names with `value`, and keeps the rest of its path.
     pub fn with_root(&self, value: Expr) -> Expr {
         match &self.0.parts[(2 * self.names().len()).saturating_sub(1)..] {
             [] => value,
@@ -101,8 +101,8 @@ impl Expr {
         }
     }
 
-    /// The column as a field of the only table: without the name of that, and with quotes only
-    /// where they are needed.
+    /// Rewrites the column as a field of the query's only table: without the table qualifier, and
+    /// with quotes only where they are needed.
     pub fn as_field(&self) -> Expr {
         let mut field = self.edited(|tokens| {
             if let (true, [table, _, name, ..]) = (self.is_qualified(), &mut tokens[..]) {
@@ -119,7 +119,7 @@ impl Expr {
         field
     }
 
-    /// Like [`Expr::as_field`], where a column keeps the name of its table or variable.
+    /// Like [`Expr::as_field`], but keeps the qualifier: the name of a table or a pattern variable.
     pub fn as_joined(&self) -> Expr {
         let mut column = self.clone();
         if self.is_qualified() {
@@ -127,7 +127,8 @@ impl Expr {
         }
         column.edited(|tokens| {
             for (at, token) in tokens.iter_mut().enumerate() {
-                // The quotes tell a field of this name from the key of a table.
+                // Keep any quotes on `key`: they distinguish a field of that name from the record
+                // key.
                 if at != 2
                     || !token
                         .name()

@@ -1,5 +1,4 @@
-//! Connects the syntax tree with the functions and the logical plan, which its parser does not
-//! know.
+//! Connects the syntax tree to the functions and the logical plan, which the parser does not use.
 
 use super::Refusal;
 use super::expr::{Expr, Kind};
@@ -15,7 +14,7 @@ impl Expr {
             && !self.fills_gaps()
     }
 
-    /// True for a call that gives a gap the result of an aggregate in other buckets.
+    /// True for `interpolate`, or `locf` of an aggregate, which fill gaps from other time buckets.
     pub fn fills_gaps(&self) -> bool {
         self.calls(&["interpolate"])
             || self.calls(&["locf"]) && self.operands().into_iter().any(Expr::has_aggregate)
@@ -25,7 +24,8 @@ impl Expr {
         self.nodes().any(Expr::is_aggregate)
     }
 
-    /// The expression of the logical plan, as it is meant in a time zone.
+    /// Converts the expression to a scalar of the logical plan, interpreted in the time zone
+    /// `zone`.
     pub fn to_scalar(&self, zone: Option<&str>) -> Scalar {
         let tokens = self.tokens();
         let fields = tokens.iter().filter(|(_, is_field)| *is_field);

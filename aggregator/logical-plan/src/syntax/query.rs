@@ -21,7 +21,7 @@ use crate::declaration::COLUMNS_MAX;
 pub const DEPTH_MAX: usize = 24;
 
 impl Parser {
-    /// `first` is the first of the tokens.
+    /// Parses a query. `first` is the first of `tokens`. Errors are stored as an invalid body.
     pub fn query(&mut self, tokens: &[Token], first: &Token) -> Query {
         let operands = self.operands;
         self.queries += 1;
@@ -34,7 +34,7 @@ impl Parser {
         query_of(first, body)
     }
 
-    /// Takes the rest of a statement.
+    /// Parses the rest of the statement as a query.
     pub(super) fn last_query(&mut self, cursor: &mut Cursor<'_>) -> Result<Query, Refusal> {
         let first = cursor.clone().next("SELECT")?;
         Ok(self.query(cursor.rest(), first))
@@ -208,7 +208,7 @@ impl Parser {
         columns.into_iter().enumerate().map(column).collect()
     }
 
-    /// `rest` is empty, `EXCEPT (a, b)`, `EXCLUDE (a, b)` or `EXCLUDE a`.
+    /// Parses `*` or `table.*`. `rest` is empty, `EXCEPT (a, b)`, `EXCLUDE (a, b)` or `EXCLUDE a`.
     fn star(
         &mut self,
         table: Option<&Token>,
@@ -236,7 +236,7 @@ impl Parser {
         }))
     }
 
-    /// The list of a clause. `place` is that of the error for an empty column.
+    /// Parses the comma-separated expressions of a clause. An empty item is reported at `place`.
     pub fn expressions(
         &mut self,
         tokens: &[Token],
@@ -305,7 +305,7 @@ impl Parser {
         Ok(windows)
     }
 
-    /// Reads to the end of the query. LIMIT and OFFSET can come in either order.
+    /// Parses a query's final ORDER BY, LIMIT and OFFSET. The last two can be in either order.
     fn tail(&mut self, cursor: &mut Cursor<'_>) -> Result<Tail, Refusal> {
         let end = cursor.tokens.last().map_or(0, |it| it.index + 1);
         let position = |cursor: &Cursor<'_>| cursor.peek().map_or(end, |it| it.index);
@@ -339,7 +339,7 @@ impl Parser {
         Ok(tail)
     }
 
-    /// A number, or arithmetic over numbers.
+    /// Parses the row count of LIMIT or OFFSET: a number, or arithmetic over numbers.
     fn count(&mut self, cursor: &mut Cursor<'_>) -> Result<Expr, Refusal> {
         let start = cursor.at;
         cursor.next("a number")?;
@@ -360,7 +360,7 @@ fn query_of(first: &Token, body: Result<Body, Refusal>) -> Query {
     }
 }
 
-/// The values of `(1, 2)`, `ROW(1, 2)` or `1`.
+/// Splits a row of VALUES, such as `(1, 2)`, `ROW(1, 2)` or `1`, into its values.
 fn values_of(row: &[Token]) -> Vec<&[Token]> {
     match row {
         [open, inner @ .., _]
@@ -373,13 +373,13 @@ fn values_of(row: &[Token]) -> Vec<&[Token]> {
     }
 }
 
-/// True if the last token of a column names it without AS, as in `SUM(amount) revenue`.
+/// True if the last token of a select item is an alias without AS, as in `SUM(amount) revenue`.
 fn is_bare_alias(tokens: &[Token], alias: &Token) -> bool {
     const ENDS: [&str; 5] = ["END", "NULL", "TRUE", "FALSE", "UNKNOWN"];
     let Some(before) = tokens.last() else {
         return false;
     };
-    // The last word of `WITH TIME ZONE`, and the one after `AT TIME ZONE`, belong to the value.
+    // The ZONE of `WITH TIME ZONE` and the word after `AT TIME ZONE` are not aliases.
     let is_zone = |word: &Token, time: &Token, zone: &Token| {
         word.is_any(&["WITH", "WITHOUT", "AT"]) && time.is("TIME") && zone.is("ZONE")
     };
@@ -389,7 +389,7 @@ fn is_bare_alias(tokens: &[Token], alias: &Token) -> bool {
         return false;
     }
     let ends_value = match &before.kind {
-        // The name of a window follows OVER.
+        // The word after OVER is the name of a window, not an alias.
         TokenKind::Word(_)
             if matches!(tokens, [.., call, over]
             if over.is("OVER") && (call.closes() || call.is("NULLS"))) =>
@@ -397,7 +397,7 @@ fn is_bare_alias(tokens: &[Token], alias: &Token) -> bool {
             false
         }
         TokenKind::Word(_) => !before.is_any(&BEFORE_VALUES),
-        // A unit follows the value of an interval, unless that names its units.
+        // The word after an interval's string is its unit, unless the string includes units.
         TokenKind::SingleQuotedString(text) => {
             text.contains(char::is_alphabetic)
                 || !matches!(tokens, [.., word, _] if word.is("INTERVAL"))

@@ -13,7 +13,7 @@ use super::{Parser, Refusal};
 use crate::declaration::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};
 use crate::logical::Scalar;
 
-/// The words that end a list of expressions.
+/// The keywords that begin a clause of MATCH_RECOGNIZE, and so end a list of expressions.
 const PARTS: [&str; 7] = [
     "ORDER BY",
     "MEASURES",
@@ -97,7 +97,7 @@ impl Parser {
         all.into_iter().flatten().map(item).collect()
     }
 
-    /// The time column in ORDER BY.
+    /// Parses the ORDER BY of MATCH_RECOGNIZE, which must be one time column, ascending.
     fn ordered_by(&mut self, tokens: &[Token], word: &Token) -> Result<Expr, Refusal> {
         let time = match tokens {
             [time @ .., last] if last.is("ASC") => self.expression(time, word)?,
@@ -138,7 +138,7 @@ impl Parser {
 }
 
 fn after_match(cursor: &mut Cursor<'_>) -> Result<AfterMatch<String>, Refusal> {
-    // Flink's default is not that of the standard, which is PAST LAST ROW.
+    // Default to TO NEXT ROW, as Flink does. The SQL standard's default is PAST LAST ROW.
     if !cursor.take("AFTER MATCH SKIP") || cursor.take("TO NEXT ROW") {
         return Ok(AfterMatch::ToNext);
     }
@@ -159,7 +159,7 @@ fn after_match(cursor: &mut Cursor<'_>) -> Result<AfterMatch<String>, Refusal> {
     })
 }
 
-/// The variables of PATTERN. Each takes any event until DEFINE gives it a condition.
+/// Parses the variables of PATTERN. Each matches any event unless DEFINE gives it a condition.
 fn sequence(tokens: &[Token]) -> Result<Vec<Step>, Refusal> {
     let mut steps = Vec::new();
     for written in tokens.chunk_by(|_, next| next.name().is_none()) {

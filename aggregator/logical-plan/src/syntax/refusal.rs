@@ -2,16 +2,16 @@
 
 use crate::declaration::Text;
 
-/// The part of a statement that cannot be run, its place in the file, and the reason.
+/// An error or a warning about a statement, with its position in the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusal {
     pub line: usize,
     pub column: usize,
     pub reason: String,
     pub suggestion: Option<String>,
-    /// True if an aggregation alone cannot give these columns, but a projection above it can.
+    /// True if an aggregation alone cannot produce these columns, but a projection above it can.
     pub needs_projection: bool,
-    /// True for a warning about a text with two readings. A new job is refused for it.
+    /// True for a warning about ambiguous SQL. For a new job, such a warning is an error.
     pub is_ambiguous: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Parses the text or the tokens of one expression, within the bounds on its size.
+//! Parses a single expression from text or tokens, and enforces its size limits.
 
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token as TokenKind, Tokenizer};
@@ -13,9 +13,10 @@ use super::token::{STATEMENT_BYTES_MAX, Token};
 use super::{Parser, Refusal};
 use crate::declaration::{StateFormat, Text};
 
-/// The most literals in the lists of an expression. Each takes about 1 KiB while it is planned.
+/// The maximum number of literals in an expression's lists. Each uses about 1 KiB during planning.
 const LISTED_MAX: usize = 10_000;
-/// Room for a domain name in quotes. The planner copies expressions, and bounds only their nodes.
+/// The size limit of a literal that counts as part of a list; enough for a quoted domain name. It
+/// is needed because the planner copies expressions, and limits only their number of nodes.
 const LISTED_BYTES_MAX: usize = 256;
 
 thread_local! {
@@ -25,17 +26,17 @@ thread_local! {
     pub static PARSED: std::cell::Cell<usize> = Default::default();
 }
 
-/// The places in the tree and in errors are those in the text.
+/// Parses an expression. Positions in the tree and in errors are relative to `text`.
 pub fn parse(text: &str) -> Result<Expr, CompileError> {
     parse_tokens(text, &tokens(text, |line, column| (line, column))?)
 }
 
-/// Parses a text that stands for the expression at this position.
+/// Parses `text` as a substitute for the expression at `position`, which all its tokens take.
 pub(crate) fn parse_at(text: &str, position: Position) -> Result<Expr, CompileError> {
     parse_tokens(text, &tokens(text, |_, _| position.0.unwrap_or_default())?)
 }
 
-/// The number of words in a field of a declaration, and its tree.
+/// Parses a field of a declaration as an expression. Returns its token count and its tree.
 pub(crate) fn parse_field(text: &Text) -> (usize, Result<Expr, CompileError>) {
     match tokens(&text.text, |line, column| text.place(line, column)) {
         Ok(tokens) => (word_count(&tokens), parse_tokens(&text.text, &tokens)),
@@ -43,9 +44,9 @@ pub(crate) fn parse_field(text: &Text) -> (usize, Result<Expr, CompileError>) {
     }
 }
 
-/// True if the word is a name without quotes. Many of SQL's keywords are, such as `status`.
+/// True if `word` needs no quotes as a name. That includes many SQL keywords, such as `status`.
 pub fn is_bare_name(word: &str) -> bool {
-    // Released names have these in quotes.
+    // Always quote these words, because released versions quote them in names.
     let is_quoted = ["EXISTS", "INTERVAL", "STRUCT", "TRIM"].contains(&&*word.to_ascii_uppercase());
     !is_quoted
         && match lex(word, |_, _| (0, 0)).and_then(|tokens| parse_tokens(word, &tokens)) {
@@ -74,7 +75,7 @@ fn tokens(
     Ok(tokens)
 }
 
-/// `place` gives the place in the file of a line and a column of the text.
+/// Tokenizes `text`. `place` maps a line and a column of the text to its position in the file.
 fn lex(
     text: &str,
     place: impl Fn(usize, usize) -> (usize, usize),
@@ -94,7 +95,7 @@ fn lex(
     Ok(tokens.collect())
 }
 
-/// `text` is the spelling of the tokens.
+/// Parses and lowers an expression, within the size limits. `text` is the source of `tokens`.
 pub(super) fn parse_tokens(text: &str, tokens: &[Token]) -> Result<Expr, CompileError> {
     if testing::is_enabled() {
         PARSED.set(PARSED.get() + 1);
@@ -106,7 +107,8 @@ pub(super) fn parse_tokens(text: &str, tokens: &[Token]) -> Result<Expr, Compile
         return Err(CompileError::new(reason));
     }
     let first = (tokens.first()).ok_or_else(|| no_expression("it is empty", (1, 1)))?;
-    // The rewrites of later formats are for statements, and those have had them by now.
+    // Use the legacy format: later formats only add rewrites for statements, which have already
+    // been applied.
     let mut parser = Parser::new(StateFormat::LEGACY, None);
     parser.operands = EXPRESSION_DEPTH_MAX;
     let refused = |it: Refusal| no_expression(&it.reason, (it.line, it.column));
@@ -143,7 +145,7 @@ fn no_expression(reason: &str, (line, column): (usize, usize)) -> CompileError {
     }
 }
 
-/// Advice for a word after the end of an expression, as other query languages would have it.
+/// A hint for an unexpected word after an expression, if it is syntax of another query language.
 fn advice_on_rest(word: &str, text: &str) -> Option<&'static str> {
     let follows_number = text
         .split(word)
@@ -167,8 +169,8 @@ fn advice_on_rest(word: &str, text: &str) -> Option<&'static str> {
     }
 }
 
-/// The tokens that count towards the bounds. The short literals of `IN` and of `ip_in_subnet` add
-/// no depth, and each run of them counts as its first token.
+/// The tokens that count towards the size limits. A run of short literals in the list of `IN` or
+/// `ip_in_subnet` adds no depth, so only its first token counts.
 fn counted(tokens: &[Token]) -> impl Iterator<Item = &Token> {
     let is_listed = |token: &Token| {
         matches!(
@@ -177,7 +179,7 @@ fn counted(tokens: &[Token]) -> impl Iterator<Item = &Token> {
         ) && token.text().len() <= LISTED_BYTES_MAX
     };
     let runs = tokens.chunk_by(move |one, next| is_listed(one) && is_listed(next));
-    // For each open bracket, whether it is that of such a list.
+    // `open` has an entry for each open bracket: true if it follows `IN` or `ip_in_subnet`.
     let (mut open, mut follows_name) = (Vec::new(), false);
     runs.flat_map(move |run| {
         match run[0].kind {
@@ -215,7 +217,7 @@ fn check_bytes(bytes: usize, bytes_max: usize) -> Result<(), CompileError> {
         .ok_or_else(|| CompileError::new(reason()))
 }
 
-/// A name as an expression has it: in quotes if it needs them.
+/// Formats a name for use in an expression, with quotes if it needs them.
 pub fn quoted(name: &str) -> String {
     match needs_quotes(name) {
         true => format!("\"{}\"", name.replace('"', "\"\"")),

@@ -18,26 +18,26 @@ use crate::declaration::Text;
 #[derive(Default)]
 pub struct Script {
     pub definitions: Vec<Definition>,
-    /// The views of the script. The binder adds the queries of WITH.
+    /// The views of the script. The binder adds the queries defined by WITH.
     pub views: Vec<View>,
     pub queries: Vec<Statement>,
-    /// The spans of the subtractions that the binder has found to be of times.
+    /// The spans of the subtractions whose operands the binder has found to be times.
     pub durations: Vec<Range<usize>>,
     pub settings: Settings,
     pub statements: usize,
-    /// The names with dots in all statements but DROP, once for each occurrence.
+    /// Every occurrence of a dotted name in the script, except in DROP statements.
     dotted_names: Vec<String>,
 }
 
 /// A SELECT, or an INSERT INTO.
 pub struct Statement {
     pub query: Query,
-    /// The number of definitions before it.
+    /// The number of definitions that precede this statement.
     pub known: usize,
     pub target: Option<TableDefinition>,
-    /// The columns after the name of the target, or else all that it has.
+    /// The column list of INSERT INTO or, without one, all physical columns of the target.
     pub columns: Vec<String>,
-    /// Without such a list, also the target's metadata columns that are not VIRTUAL.
+    /// If INSERT INTO has no column list: the target's physical and non-VIRTUAL metadata columns.
     pub with_metadata: Vec<String>,
     pub fills_gaps: bool,
 }
@@ -93,7 +93,8 @@ impl Script {
             return self.settings.set(cursor.rest());
         }
         if let Some(word) = cursor.peek().filter(|_| cursor.take("RESET")) {
-            // An earlier query must keep its settings.
+            // Ignore RESET after a query, since settings apply to the whole script, including that
+            // query.
             match self.queries.is_empty() {
                 true => self.settings.reset(cursor.rest()),
                 false => self
@@ -190,8 +191,9 @@ impl Script {
         Ok(())
     }
 
-    /// A script that spells a name out again can mean a topic by the end of that name, as in
-    /// `INSERT INTO clean.orders SELECT * FROM orders`. So does one that writes the table at once.
+    /// Defines a table or a view, and abbreviations of its dotted name. It gets none if the script
+    /// repeats the full name, or writes the table with AS (`is_written`), since the last part may
+    /// then name a topic, as in `INSERT INTO clean.orders SELECT * FROM orders`.
     fn define(&mut self, name: &str, named: Named, is_written: bool) {
         let key = Namespace::after(&self.definitions).key(name);
         self.definitions.push((key, named.clone()));
@@ -200,7 +202,7 @@ impl Script {
         }
     }
 
-    /// Does nothing if the name is not defined.
+    /// Replaces the definition of `name`. Does nothing if the name is not defined.
     fn redefine(&mut self, name: &str, named: Named) {
         if let Some((key, _)) = find_definition(&self.definitions, name) {
             self.definitions.push((key.clone(), named));
@@ -232,7 +234,7 @@ impl Script {
         Ok(())
     }
 
-    /// A target that the script does not declare is the topic of its name.
+    /// Parses the rest of an INSERT INTO. An undeclared target refers to the topic of that name.
     fn insert(&mut self, cursor: &mut Cursor<'_>, parser: &mut Parser) -> Result<(), Refusal> {
         let name = table::name(cursor)?;
         let mut target = match find_definition(&self.definitions, &name.text) {

@@ -16,31 +16,31 @@ const PARALLELISM: &str = "parallelism.default";
 pub struct Settings {
     pub topic: Option<Text>,
     pub format: Option<ResultFormat>,
-    /// The bounds of a window for which a declared target has no column.
+    /// The window bound columns that the declared target table lacks.
     pub omitted_bounds: Vec<&'static str>,
     pub target: Option<Target>,
-    /// Both are durations, as they are written.
+    /// This and `idle_timeout` are durations, as written in the script.
     pub time_to_live: Option<Text>,
     pub idle_timeout: Option<Text>,
     pub parallelism: Option<i32>,
-    /// `None` is UTC.
+    /// The script's time zone. `None` is UTC.
     pub time_zone: Option<String>,
-    /// True if the query fills gaps, which a job does as with `empty: zero`.
+    /// True if the query fills gaps. A job then emits empty windows, as with `empty: zero`.
     pub reports_empty: bool,
-    /// True if the target is a table of Flink's that takes no upserts.
+    /// True if the target is a Flink table that does not accept upserts.
     pub is_append_only: bool,
     pub warnings: Vec<Refusal>,
 }
 
 impl Settings {
-    /// Applies the tokens after SET.
+    /// Applies a SET statement, given the tokens after the keyword.
     pub fn set(&mut self, tokens: &[Token]) -> Result<(), Refusal> {
         assignments(tokens)?
             .into_iter()
             .try_for_each(|it| self.assign(it))
     }
 
-    /// Applies the tokens after RESET. Without a key, all settings are reset.
+    /// Applies a RESET statement to the setting `key`, or to all settings if `key` is empty.
     pub fn reset(&mut self, key: &[Token]) {
         let is_meant = |name: &str| key.is_empty() || unquoted(key).text == name;
         self.time_to_live.take_if(|_| is_meant(TIME_TO_LIVE));
@@ -55,7 +55,7 @@ impl Settings {
             PARALLELISM => self.set_parallelism(&value),
             "table.local-time-zone" | "sql.local-time-zone" if value.text == "UTC" => {}
             "table.local-time-zone" | "sql.local-time-zone" => {
-                // The current planner has taken this statement out of the script.
+                // Only the legacy planner gets here: the current one removes this SET beforehand.
                 let refusal = Refusal::at(&value, "the legacy planner has no time zones");
                 return Err(refusal.suggest("write CONVERT_TZ(t, 'Europe/Berlin', 'UTC')"));
             }
@@ -76,7 +76,8 @@ impl Settings {
         Ok(())
     }
 
-    /// Earlier releases took any value, so a bad one is only a warning.
+    /// Sets the parallelism. An invalid value is only a warning, since earlier releases accepted
+    /// it.
     fn set_parallelism(&mut self, value: &Text) {
         let count: Option<i32> = value.text.trim().parse().ok().filter(|count| *count >= 1);
         self.parallelism = count.map(|count| count.min(PARALLELISM_MAX));
@@ -89,7 +90,7 @@ impl Settings {
     }
 }
 
-/// Reads what follows SET. Flink's SQL client also takes `key=value` without quotes.
+/// Parses the assignments after SET. Unquoted `key=value` is accepted, as in Flink's SQL client.
 fn assignments(tokens: &[Token]) -> Result<Vec<(Text, Text)>, Refusal> {
     match cut(tokens, &["="]) {
         Some((key @ [first, ..], _, value @ [_, ..])) if first.string().is_none() => {

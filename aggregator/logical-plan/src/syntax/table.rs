@@ -1,4 +1,4 @@
-//! Reads CREATE TABLE. `connector.rs` gives its options their meaning.
+//! Parses CREATE TABLE. `connector.rs` interprets its options.
 
 use sqlparser::tokenizer::Token as TokenKind;
 use streamgauge_common::declared::DeclaredType;
@@ -15,7 +15,7 @@ use super::{Parser, Refusal, column_type};
 use crate::declaration::Text;
 use crate::logical::Scalar;
 
-/// The most columns of a table.
+/// The maximum number of columns in a table.
 const COLUMNS_MAX: usize = 1_000;
 
 impl TableColumn {
@@ -27,7 +27,7 @@ impl TableColumn {
 }
 
 impl TableDefinition {
-    /// Reads from the table's name to the end of the statement, or to its AS.
+    /// Parses CREATE TABLE, from the table's name up to AS or the end of the statement.
     pub fn read(
         cursor: &mut Cursor<'_>,
         known: &[Definition],
@@ -63,7 +63,7 @@ impl TableDefinition {
         Ok(table)
     }
 
-    /// Reads what follows ALTER TABLE. The statements before it see the table as it was.
+    /// Parses the rest of ALTER TABLE into a new definition. Earlier statements keep the old one.
     pub(super) fn altered(
         cursor: &mut Cursor<'_>,
         known: &[Definition],
@@ -92,7 +92,7 @@ impl TableDefinition {
             .map_or(Ok(table), |token| Err(unsupported(token)))
     }
 
-    /// The table with the options of a hint.
+    /// A copy of the table with the options of an OPTIONS hint added.
     pub fn with_hint(&self, hint: &Word) -> Result<TableDefinition, Refusal> {
         let tokens = tokenize(
             &hint
@@ -165,7 +165,8 @@ impl TableDefinition {
         Ok(())
     }
 
-    /// Reads what follows LIKE. The table's own parts win over those that it inherits.
+    /// Parses a LIKE clause and inherits from that table. This table's own definitions take
+    /// precedence.
     fn inherit(&mut self, cursor: &mut Cursor<'_>, known: &[Definition]) -> Result<(), Refusal> {
         let other = declared(&name(cursor)?, known)?;
         let choices = if cursor.is_at("(") {
@@ -212,7 +213,7 @@ impl TableDefinition {
         self.check_options()
     }
 
-    /// The place of a WATERMARK for the record timestamp, unless the table declares that name.
+    /// The WATERMARK column, if it names the record timestamp rather than a declared column.
     pub fn watermark_on_timestamp(&self) -> Option<&Text> {
         let (column, _) = self.watermark.as_ref()?;
         let is_meant = ["$rowtime", "_timestamp"].contains(&column.text.as_str());
@@ -237,7 +238,7 @@ impl TableDefinition {
         }
     }
 
-    /// The columns that the records have, each with its type.
+    /// The physical columns, which are fields of the records, each with its type.
     pub fn physical(&self) -> impl Iterator<Item = (&String, &DeclaredType)> {
         self.columns
             .iter()
@@ -270,7 +271,7 @@ pub(super) fn name(cursor: &mut Cursor<'_>) -> Result<Text, Refusal> {
         .ok_or_else(|| unsupported(first))
 }
 
-/// Divides the list of columns. A type such as `MAP<STRING, INT>` has commas of its own.
+/// Splits the column list at its commas, except those inside a type such as `MAP<STRING, INT>`.
 fn elements(tokens: &[Token]) -> Vec<&[Token]> {
     let (mut elements, mut start, mut end, mut depth) = (Vec::new(), 0, 0, 0_i32);
     for part in split(tokens) {
@@ -295,16 +296,16 @@ fn elements(tokens: &[Token]) -> Vec<&[Token]> {
     elements
 }
 
-/// The times of a record's arrival all have the value of its timestamp, so that a replay gives the
-/// same results.
+/// Parses a computed column. `PROCTIME()`, `NOW()` and their synonyms evaluate to the record's
+/// timestamp, so that a replay gives the same results.
 fn computed(tokens: &[Token], parser: &mut Parser) -> Content {
     const CLOCKS: [&str; 4] = ["PROCTIME()", "CURRENT_TIMESTAMP", "NOW()", "LOCALTIMESTAMP"];
-    // An error is reported only if a query uses the column.
+    // Keep the raw tokens if parsing fails. The error is reported only if a query uses the column.
     let parsed = parser
         .expression(tokens, &tokens[0])
         .unwrap_or_else(|_| Expr::leaf(Kind::Other, tokens));
     parser.operands = 0;
-    // A query may call the table as one of its columns is called.
+    // Mark the names as fields, since a query may give the table the same alias as a column.
     let is_field = !parser.state_format.is_legacy();
     let fields = parsed.replaced(|node| {
         let mut field = node.is_column().then(|| node.as_field())?;

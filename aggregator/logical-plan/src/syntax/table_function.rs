@@ -25,7 +25,7 @@ impl WindowFunction {
         }
     }
 
-    /// The names of the durations. The table functions take an `OFFSET` after them.
+    /// The names of the duration arguments. The table functions take an `OFFSET` after them.
     pub fn parameters(self) -> &'static [&'static str] {
         match self {
             WindowFunction::Tumble => &["SIZE"],
@@ -35,7 +35,7 @@ impl WindowFunction {
         }
     }
 
-    /// The kind that `token` names, if it is called.
+    /// The window function that is called at the start of `tokens`, if any.
     fn called(tokens: &[Token]) -> Option<WindowFunction> {
         let [name, open, ..] = tokens else {
             return None;
@@ -53,7 +53,7 @@ impl TableFunction {
     }
 }
 
-/// Reads the call of a table function. Also returns its table.
+/// Parses a window table function call. Also returns the tokens of its table argument.
 pub(super) fn table_function<'t>(
     tokens: &'t [Token],
     name: &Token,

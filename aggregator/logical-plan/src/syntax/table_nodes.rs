@@ -1,4 +1,4 @@
-//! The nodes of the tree for declared tables, window functions and patterns.
+//! The syntax nodes for declared tables, window functions and patterns.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,19 @@ use super::expr::Expr;
 use super::tree::Item;
 use crate::declaration::{Pattern, Text};
 
-/// A table as its statement declares it.
+/// A table as declared by CREATE TABLE.
 #[derive(Clone, Debug, Default)]
 pub struct TableDefinition {
     pub name: Text,
     pub columns: Vec<TableColumn>,
     pub primary_key: Vec<String>,
-    /// The budget that the formats of all tables of the script share.
+    /// The regex compilation budget, shared by the formats of all tables in the script.
     pub regex_budget: Compilation,
-    /// False in a stored job that an earlier release has accepted with any options.
+    /// False for a job stored by an earlier release, which accepted any options.
     pub has_strict_options: bool,
-    /// The column, and its delay in milliseconds.
+    /// The WATERMARK column, and its delay in milliseconds.
     pub watermark: Option<(Text, i64)>,
-    /// The names and the values after WITH. Each text is what stands between its quotes.
+    /// The option names and values of the WITH clause, without their quotes.
     pub options: Vec<(Text, Text)>,
 }
 
@@ -65,7 +65,7 @@ pub struct WindowCall {
     pub durations: Vec<i64>,
     /// The column with the event time.
     pub time: Expr,
-    /// The function's name, as the place of errors.
+    /// The function's name, for error positions.
     pub name: Word,
 }
 

@@ -1,4 +1,5 @@
-//! The words and signs of a statement, each with its place in the file, and texts made of them.
+//! The tokens of a statement, each with its position in the file, and their conversion back to
+//! text.
 
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token as TokenKind, Tokenizer, Whitespace};
@@ -12,17 +13,18 @@ use crate::declaration::Text;
 
 /// The longest statement, in bytes.
 pub(super) const STATEMENT_BYTES_MAX: usize = 128 * 1024;
-/// The most tokens of a statement, with its blanks. The parser holds a few copies of each.
+/// The maximum number of tokens in a statement, including white space. The parser holds a few
+/// copies of each.
 const STATEMENT_TOKENS_MAX: usize = 64 * 1024;
-/// An error quotes only the beginning of a longer token.
+/// Error messages shorten a token that is longer than this.
 const QUOTED_BYTES_MAX: usize = 256;
 
-/// A word, a literal or a sign.
+/// A word, a literal or a symbol.
 #[derive(Clone, Debug)]
 pub struct Token {
     pub kind: TokenKind,
     text: String,
-    /// True if white space stands before it.
+    /// True if white space precedes the token.
     pub(super) is_spaced: bool,
     /// The position among the tokens of the script.
     pub index: usize,
@@ -52,7 +54,7 @@ impl Token {
         keywords.iter().any(|keyword| self.is(keyword))
     }
 
-    /// The name that the token is, without quotes.
+    /// The identifier or keyword without its quotes. `None` if the token is not a word.
     pub fn name(&self) -> Option<&str> {
         match &self.kind {
             TokenKind::Word(word) => Some(&word.value),
@@ -98,7 +100,7 @@ impl Token {
         }
     }
 
-    /// A keyword at this token's place.
+    /// A new keyword token at this token's source position.
     pub fn replaced(&self, text: &str) -> Token {
         Token {
             kind: TokenKind::make_word(text, None),
@@ -107,7 +109,7 @@ impl Token {
         }
     }
 
-    /// A column's name at this token's place.
+    /// A new column name token at this token's source position.
     pub fn named(&self, name: &str) -> Token {
         Token {
             kind: TokenKind::make_word(name, Some('"')),
@@ -116,7 +118,7 @@ impl Token {
         }
     }
 
-    /// A column's name in place of this token, with the same white space before it.
+    /// A column name token to replace this one, with the same leading white space.
     pub fn renamed(&self, name: &str) -> Token {
         Token {
             is_spaced: self.is_spaced,
@@ -124,8 +126,8 @@ impl Token {
         }
     }
 
-    /// The token as it is compiled. A name has quotes only if its text has them, or if it could
-    /// begin another kind of operand.
+    /// The token as passed to the expression compiler. A name stays quoted only if its text has
+    /// quotes, or if it is a keyword that could begin another kind of operand.
     pub(super) fn as_compiled(&self) -> Token {
         const PREFIXES: &str = "all any array both case distinct exists interval leading map not \
             select some struct trailing when with";
@@ -146,7 +148,7 @@ impl Token {
         Token::new(kind, self.is_spaced, self.at())
     }
 
-    /// True for this keyword or sign, unless `keywords.rs` has given it to a star.
+    /// True if the token's text is this keyword or symbol, except for the EXCEPT of `* EXCEPT (…)`.
     pub(super) fn spells(&self, word: &str) -> bool {
         self.text.eq_ignore_ascii_case(word) && !self.is_exclusion()
     }
@@ -159,7 +161,7 @@ impl Token {
         matches!(self.kind, TokenKind::Number(..))
     }
 
-    /// The same word as a name, whatever keyword it spells.
+    /// The same word as a quoted identifier, so that it is not read as a keyword.
     pub(super) fn in_quotes(&self) -> Token {
         Token {
             kind: TokenKind::make_word(&self.text, Some('"')),
@@ -168,7 +170,7 @@ impl Token {
         }
     }
 
-    /// A sign at this token's place.
+    /// A new token of this kind, such as a symbol, at this token's source position.
     pub(super) fn sign(&self, kind: TokenKind) -> Token {
         Token {
             text: kind.to_string(),
@@ -177,7 +179,7 @@ impl Token {
         }
     }
 
-    /// A string literal at this token's place.
+    /// A new string literal at this token's source position.
     pub fn literal(&self, text: &str) -> Token {
         Token {
             kind: TokenKind::SingleQuotedString(text.to_owned()),
@@ -297,7 +299,7 @@ pub(super) fn tokenize(statement: &Text) -> Result<Vec<Token>, Refusal> {
     Ok(tokens)
 }
 
-/// Finds the positions of lines and columns, which are asked for in ascending order.
+/// Converts lines and columns to offsets in a text. They must be requested in ascending order.
 pub(super) struct Walk<'t> {
     letters: std::iter::Peekable<std::str::CharIndices<'t>>,
     end: usize,
@@ -317,7 +319,7 @@ impl<'t> Walk<'t> {
         }
     }
 
-    /// The position in characters and in bytes.
+    /// Advances to a line and a column, and returns its offset in characters and in bytes.
     pub(super) fn to(&mut self, line: u64, column: u64) -> (usize, usize) {
         while (self.line, self.column) < (line, column)
             && let Some((_, letter)) = self.letters.next()
@@ -334,13 +336,13 @@ impl<'t> Walk<'t> {
     }
 }
 
-/// Divides the tokens into runs that dots connect, such as `c.user.id`, and single other tokens.
+/// Splits the tokens into dotted paths, such as `c.user.id`, and single other tokens.
 pub(super) fn paths(tokens: &[Token]) -> impl Iterator<Item = &[Token]> {
     tokens.chunk_by(|token, next| token.kind == TokenKind::Period || next.kind == TokenKind::Period)
 }
 
-/// Keeps only the quotes that are needed, so that the SQL form and the YAML form of a job are the
-/// same job. `$rowtime`, Confluent's name of the record timestamp, becomes `_timestamp`.
+/// Removes unneeded quotes from a name, so that the SQL and YAML forms of a job are identical.
+/// `$rowtime`, Confluent's name for the record timestamp, becomes `_timestamp`.
 pub(super) fn name_as_needed(mut token: Token, is_member: bool) -> Token {
     let name = match &token.kind {
         TokenKind::Placeholder(name) => name,
@@ -358,12 +360,12 @@ pub(super) fn name_as_needed(mut token: Token, is_member: bool) -> Token {
     token
 }
 
-/// The tokens between commas that are in no brackets.
+/// Splits the tokens at the commas outside brackets.
 pub fn split(tokens: &[Token]) -> Vec<&[Token]> {
     split_at(tokens, |token| token.kind == TokenKind::Comma)
 }
 
-/// The tokens between the separators that are in no brackets and follow no dot.
+/// Splits the tokens at the separators outside brackets. A word after a dot is never a separator.
 pub(super) fn split_at(tokens: &[Token], is_separator: impl Fn(&Token) -> bool) -> Vec<&[Token]> {
     let (mut depth, mut follows_dot) = (0_usize, false);
     tokens
@@ -475,7 +477,7 @@ pub(super) fn without_parentheses(mut tokens: &[Token]) -> &[Token] {
     tokens
 }
 
-/// The tokens outside of brackets and CASE that follow no dot, with their positions.
+/// The tokens outside brackets and CASE, with their indices, except those that follow a dot.
 fn outermost(tokens: &[Token]) -> impl Iterator<Item = (usize, &Token)> {
     let (mut depth, mut follows_dot) = (0_usize, false);
     tokens.iter().enumerate().filter(move |(_, token)| {
@@ -491,7 +493,7 @@ fn outermost(tokens: &[Token]) -> impl Iterator<Item = (usize, &Token)> {
     })
 }
 
-/// Cuts an expression at the first of these operators that is in no brackets.
+/// Splits an expression at the first of `operators` outside brackets: left side, operator, right.
 pub fn cut<'t>(
     tokens: &'t [Token],
     operators: &[&str],
@@ -501,7 +503,7 @@ pub fn cut<'t>(
     Some((&tokens[..at], operator, &tokens[at + 1..]))
 }
 
-/// True for names with dots between them.
+/// True if the tokens are a name or a dotted path, such as `a.b.c`.
 pub(super) fn is_path(tokens: &[Token]) -> bool {
     let fits = |(at, token): (usize, &Token)| match at % 2 {
         0 => token.name().is_some(),
@@ -510,7 +512,7 @@ pub(super) fn is_path(tokens: &[Token]) -> bool {
     tokens.len() % 2 == 1 && tokens.iter().enumerate().all(fits)
 }
 
-/// Kafka's topic names may have dots, so `shop.orders` without quotes names one topic.
+/// Joins a path into one topic name. Kafka's topic names may contain dots, as in `shop.orders`.
 pub(super) fn text_of_topic(tokens: &[Token]) -> Text {
     let mut topic = text_of(tokens);
     topic.text = tokens
@@ -520,7 +522,7 @@ pub(super) fn text_of_topic(tokens: &[Token]) -> Text {
     topic
 }
 
-/// The tokens without white space, and with function names and common keywords in lower case.
+/// A normalised text of the tokens: uniform spacing, lower-case function names and common keywords.
 pub(super) fn spelling<'t>(tokens: impl IntoIterator<Item = &'t Token>) -> String {
     const WORDS: [&str; 17] = [
         "AND", "AS", "BETWEEN", "CASE", "DISTINCT", "ELSE", "END", "FILTER", "ILIKE", "IN", "IS",

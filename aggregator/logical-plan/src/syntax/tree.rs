@@ -12,10 +12,10 @@ use crate::declaration::{JoinKind, Text, is_column_name};
 
 #[derive(Clone, Debug)]
 pub struct Query {
-    /// The first word, as the place of errors.
+    /// The first word, for error positions.
     pub word: Word,
     pub body: Body,
-    /// True if the script declares a table before it. Constants then have types too.
+    /// True if the script declares a table before this query. Constants are then typed too.
     pub has_types: bool,
 }
 
@@ -27,13 +27,14 @@ pub enum Body {
     Nested(Box<Query>),
     With(Vec<(String, View)>, Box<Query>),
     SetOperations(Vec<SetOperand>),
-    /// Any query but a SELECT, which has a tail of its own.
+    /// A query with ORDER BY, LIMIT or OFFSET, other than a SELECT, which has its own `Tail`.
     Ordered(Box<Query>, Box<Tail>),
-    /// An error is reported only if the query is used, since stored scripts may have unused views.
+    /// A query that failed to parse. The error is reported only if the query is used, since stored
+    /// scripts may have unused views.
     Invalid(Refusal),
 }
 
-/// A view, or a query of WITH.
+/// A view, or a query defined by WITH.
 #[derive(Clone, Debug)]
 pub struct View {
     pub columns: Vec<String>,
@@ -52,12 +53,12 @@ pub struct SetOperand {
 #[derive(Clone, Debug)]
 pub struct Subquery {
     pub query: Query,
-    /// The values that it takes from the SELECT around it, each with its number in
-    /// [`super::Binding::Outer`], in the order of the text.
+    /// The values of the enclosing SELECT that the subquery reads, in source order, each with its
+    /// number in [`super::Binding::Outer`].
     pub outer: Vec<(usize, Expr)>,
     /// See [`Expr::spelling`].
     pub spelling: Rc<str>,
-    /// The words with which its paths begin.
+    /// The first name of each path in the subquery, including single words.
     pub names: Rc<BTreeSet<String>>,
 }
 
@@ -88,7 +89,8 @@ pub struct Star {
     pub table: Option<Word>,
     /// The columns after EXCEPT or EXCLUDE.
     pub excluded: Vec<Expr>,
-    /// The sampled fields that become columns of their own, because the tables share a name.
+    /// Sampled fields that become explicit columns, because several tables have a field of that
+    /// name.
     pub shared: Vec<Expr>,
 }
 
@@ -103,9 +105,9 @@ pub struct Item {
 
 #[derive(Clone, Debug)]
 pub struct Grouping {
-    /// The word GROUP, or else HAVING.
+    /// The keyword GROUP, or HAVING if there is no GROUP BY.
     pub word: Word,
-    /// ROLLUP, CUBE and GROUPING SETS are calls here.
+    /// The grouping keys. ROLLUP, CUBE and GROUPING SETS are represented as calls.
     pub by: Vec<Expr>,
     pub having: Option<Expr>,
 }
@@ -113,12 +115,12 @@ pub struct Grouping {
 /// ORDER BY, LIMIT and OFFSET.
 #[derive(Clone, Debug, Default)]
 pub struct Tail {
-    /// The first word.
+    /// The keyword that begins the first of these clauses.
     pub word: Option<Word>,
     /// Nodes of [`super::Kind::SortKey`].
     pub order_by: Vec<Expr>,
     pub limit: Option<Expr>,
-    /// False for FETCH FIRST.
+    /// True if the limit is written with LIMIT, false for FETCH FIRST.
     pub has_word_limit: bool,
     pub offset: Option<Expr>,
     pub span: Range<usize>,
@@ -131,7 +133,7 @@ pub struct FromClause {
     pub table: Table,
     pub joins: Vec<JoinClause>,
     pub recognize: Option<Box<Recognize>>,
-    /// The first alias that is rather the kind of the join after it, as in `a ANY JOIN b`.
+    /// The first alias that is probably a join modifier of another dialect, as in `a ANY JOIN b`.
     pub other_join: Option<Word>,
     /// The parenthesis before the first table, as in `(a JOIN b ON …) JOIN c ON …`.
     pub open: Option<Word>,
@@ -142,9 +144,9 @@ pub struct Table {
     pub source: TableSource,
     /// The last part of the topic's name.
     pub name: Option<String>,
-    /// The name that may stand before a column.
+    /// The name that qualifies the table's columns.
     pub alias: String,
-    /// The names that follow the alias.
+    /// The column aliases that follow the table alias, as in `t(a, b)`.
     pub columns: Vec<String>,
     pub function: Option<Box<TableFunction>>,
     /// The time after FOR SYSTEM_TIME AS OF.
@@ -162,7 +164,7 @@ pub enum TableSource {
     OneRow,
     /// A topic, with its declaration if the binder has found one.
     Named(Text, Option<Rc<TableDefinition>>),
-    /// A name that the binder has found to be the view with this number.
+    /// The index of the view to which the binder has resolved the name.
     View(usize),
     Query(Box<Subquery>),
     Unnest(UnnestClause),
@@ -174,13 +176,13 @@ pub enum TableSource {
 pub struct UnnestClause {
     pub list: Expr,
     pub has_ordinality: bool,
-    /// True if `list` is rather the time column of `CURRENT_WATERMARK`.
+    /// True if `list` is not a list, but the time column passed to `CURRENT_WATERMARK`.
     pub is_watermark: bool,
 }
 
 #[derive(Clone, Debug)]
 pub struct JoinClause {
-    /// The first word, as the place of errors.
+    /// The first word, for error positions.
     pub word: Word,
     pub kind: JoinKind,
     pub table: Table,
@@ -202,7 +204,8 @@ impl Query {
         }
     }
 
-    /// The operands of the outermost set operations, or else the query without WITH and its tail.
+    /// The operands of the outermost set operations. Without any, the query's own body, excluding
+    /// WITH and any outer ORDER BY or LIMIT.
     pub fn operands_mut(&mut self) -> Vec<&mut Body> {
         match &mut self.body {
             Body::With(_, query) | Body::Ordered(query, _) => query.operands_mut(),
@@ -224,7 +227,7 @@ impl Select {
         self.selected.iter_mut().filter_map(Selected::item_mut)
     }
 
-    /// The first star, with its position.
+    /// The first `*` in the select list, with its position.
     pub fn star(&self) -> Option<(usize, &Star)> {
         (0..)
             .zip(&self.selected)
@@ -256,7 +259,8 @@ impl Select {
         self.items().map(|it| &it.expr).chain(self.having())
     }
 
-    /// True if these keys are the word ALL, and SELECT reads no field of that name.
+    /// True if `keys` is the keyword ALL, as in `GROUP BY ALL`, and SELECT reads no field of that
+    /// name.
     pub fn means_all(&self, keys: &[Expr]) -> bool {
         matches!(keys, [all]
             if all.is("ALL") && !self.items().any(|it| it.expr.mentions(all.word().name())))
@@ -266,8 +270,8 @@ impl Select {
         self.grouping.is_some() || self.items().any(|it| it.expr.has_aggregate())
     }
 
-    /// The expressions that can have subqueries, in the order in which these are numbered. The
-    /// flag is true for a condition.
+    /// The expressions that may contain subqueries, in the order in which the subqueries are
+    /// numbered. The flag is true for a condition.
     pub fn expressions_mut(&mut self) -> Vec<(&mut Expr, bool)> {
         let (condition, value) = (|it| (it, true), |it| (it, false));
         let mut all = Vec::from_iter(
@@ -316,7 +320,7 @@ impl Select {
             .chain(&mut self.tail.order_by)
     }
 
-    /// The first expression beside WHERE that has a subquery.
+    /// The first expression outside WHERE that has a subquery.
     pub fn subquery_beside_where(&self) -> Option<&Expr> {
         let conditions = self
             .from
@@ -365,7 +369,7 @@ impl Item {
         self.alias.as_ref().map(Word::name)
     }
 
-    /// The alias, or else the name of the field. An expression gets the name that it has in Flink.
+    /// The column's name: its alias, or else its field name, or else `EXPR$n` as in Flink.
     pub fn name(&self) -> String {
         let name = self
             .alias()
@@ -374,7 +378,7 @@ impl Item {
         name.unwrap_or_else(|| format!("EXPR${}", self.position))
     }
 
-    /// The field, if the column's name lacks some of its characters, as `os` does for `"$os"`.
+    /// The field's name, if the column name drops some of its characters, as `os` does for `"$os"`.
     pub fn simplified_field(&self) -> Option<String> {
         let is_unnamed = self.alias.is_none() && self.expr.is_column() && self.expr.is_path();
         let field = is_unnamed.then(|| self.expr.names().pop())??;
@@ -395,14 +399,14 @@ impl Item {
         self.alias().is_none_or(is_column_name)
     }
 
-    /// True if the column has no alias and is no field.
+    /// True if the column has no alias and is not a plain field reference.
     pub fn has_generated_name(&self) -> bool {
         self.alias.is_none() && self.expr.field_name().is_none()
     }
 }
 
 impl Tail {
-    /// `None` if the tail is empty.
+    /// The first expression of ORDER BY, LIMIT or OFFSET. `None` if there is no such clause.
     pub fn first(&self) -> Option<&Expr> {
         self.order_by.first().or(self.count())
     }
@@ -425,12 +429,12 @@ impl FromClause {
 }
 
 impl Table {
-    /// The alias, and the name that it hides.
+    /// The table's alias and its own name. A table without a name returns the alias twice.
     pub fn names(&self) -> [&str; 2] {
         [&self.alias, self.name.as_ref().unwrap_or(&self.alias)]
     }
 
-    /// The subquery, unless that is the argument of a table function.
+    /// The table's subquery, unless it is the argument of a table function.
     pub fn subquery(&self) -> Option<&Subquery> {
         match (&self.source, &self.function) {
             (TableSource::Query(subquery), None) => Some(subquery),
@@ -438,8 +442,8 @@ impl Table {
         }
     }
 
-    /// The subquery, if it is `SELECT * FROM topic` with at most a WHERE. Flink's manual writes the
-    /// sides of window joins so.
+    /// The subquery, if it is `SELECT * FROM topic` with at most a WHERE. Flink's manual uses this
+    /// form for the sides of window joins.
     pub fn whole_topic(&self) -> Option<&Select> {
         match &self.subquery()?.query.body {
             Body::Select(select) if self.is_whole_topic => Some(select),
@@ -447,7 +451,8 @@ impl Table {
         }
     }
 
-    /// The window table function, also one in a [whole topic](Table::whole_topic).
+    /// The window table function of this table, or of its [whole topic](Table::whole_topic)
+    /// subquery.
     pub fn windows(&self) -> Option<&TableFunction> {
         self.whole_topic()
             .map_or(self, |it| &it.from.table)

@@ -1,19 +1,20 @@
 //! Rewrites `GROUP BY date_trunc('minute', t)` as the tumbling window that has the same groups.
 //!
-//! To a job, a truncated time is an ordinary key: charts draw a line for each minute, and rules
-//! evaluate past minutes for ever.
+//! A job treats a truncated time as an ordinary key. Without the rewrite, charts draw a line for
+//! each minute, and rules evaluate past minutes for ever.
 
 use super::token::{Token, arguments, closing, is_path, laid_out, split, text_of, tokenize};
 use crate::declaration::Text;
 
-/// Weeks begin on another day in the two forms, and TUMBLE takes no months.
+/// The units that can be rewritten. Weeks begin on different days in `date_trunc` and TUMBLE, and
+/// TUMBLE does not support months.
 const UNITS: [(&str, &str); 4] = [
     ("SECOND", "1s"),
     ("MINUTE", "1m"),
     ("HOUR", "1h"),
     ("DAY", "1d"),
 ];
-/// With any of these, a window has other rows than a key.
+/// Keywords that prevent the rewrite, since a window would then give different rows than a key.
 const OTHER_OPERATORS: [&str; 6] = ["JOIN", "OVER", "ROLLUP", "CUBE", "GROUPING", "UNNEST"];
 
 /// A call of `date_trunc` on a column.
@@ -45,13 +46,13 @@ impl Truncation {
         })
     }
 
-    /// The call of `TUMBLE` or `TUMBLE_START`.
+    /// Formats the equivalent call of `function`, which is `TUMBLE` or `TUMBLE_START`.
     pub fn call(&self, function: &str) -> String {
         format!("{function}({}, INTERVAL '1' {})", self.column, self.unit)
     }
 }
 
-/// `None` unless the statement is one plain SELECT that groups by one truncated time.
+/// Rewrites `sql` with TUMBLE. `None` unless it is one plain SELECT grouped by one truncated time.
 pub fn with_tumble(sql: &str) -> Option<String> {
     let tokens = tokens_of(sql)?;
     let (first, rest) = tokens.split_first()?;
@@ -96,7 +97,7 @@ fn tokens_of(sql: &str) -> Option<Vec<Token>> {
     tokenize(&text).ok()
 }
 
-/// The position of the first of these words outside brackets, or else the end.
+/// The index of the first of `words` outside brackets, from `at` on, or else the token count.
 fn clause_end(tokens: &[Token], mut at: usize, words: &[&str]) -> Option<usize> {
     while let Some(token) = tokens
         .get(at)
@@ -111,14 +112,14 @@ fn clause_end(tokens: &[Token], mut at: usize, words: &[&str]) -> Option<usize> 
     Some(at)
 }
 
-/// The truncation with which the tokens begin, and the number of its tokens.
+/// Parses a `date_trunc` call at the start of `tokens`. Also returns its number of tokens.
 fn leading_truncation(tokens: &[Token]) -> Option<(Truncation, usize)> {
     tokens.first().filter(|it| it.is("DATE_TRUNC"))?;
     let length = closing(tokens, 1)? + 1;
     Some((Truncation::of(tokens.get(..length)?)?, length))
 }
 
-/// The truncation in SELECT that a group key names by its position or its alias.
+/// The `date_trunc` call in SELECT to which a GROUP BY key refers by position or by alias.
 fn selected(items: &[&[Token]], key: &[Token]) -> Option<Truncation> {
     let [key] = key else { return None };
     (1_usize..).zip(items).find_map(|(position, item)| {

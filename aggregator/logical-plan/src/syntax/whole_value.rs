@@ -1,18 +1,18 @@
-//! Tells the two meanings of `value` apart: the whole line, or a number of that name in it.
+//! Decides whether `value` in a query means the whole line, or a numeric field of that name in it.
 
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::with_dashes;
 
-/// The beginnings of the names of functions that nobody applies to a whole line.
+/// The name prefixes of numeric functions, which are not applied to a whole line.
 const FUNCTIONS: &str = "sum avg min max median stddev var percentile approx_percentile increase \
                          rate round abs floor ceil cast try_cast greatest least";
-/// The beginnings of the names of functions that take a line apart.
+/// The name prefixes of text functions that split or parse a line.
 const TEXT_FUNCTIONS: &str = "split regexp substr json_";
 
-/// True if the statement computes with `value`, or compares it with a number. If it also takes
-/// `value` apart, that number is a column of its own making.
+/// True if the statement uses `value` in arithmetic or compares it with a number. False if it also
+/// parses `value` as text, since the number is then a column that the query derives itself.
 pub fn computes_with_value(sql: &str) -> bool {
     let mut tokens = Tokenizer::new(&GenericDialect {}, &with_dashes(sql))
         .tokenize()

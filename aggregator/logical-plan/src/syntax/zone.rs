@@ -10,7 +10,8 @@ use super::settings::unquoted;
 use super::token::{Token, cut, split_at, tokenize};
 use crate::declaration::Text;
 
-/// The keys of Flink, and those of PostgreSQL and DuckDB, MySQL and ClickHouse.
+/// The setting keys for the time zone: Flink's, then those of PostgreSQL, DuckDB, MySQL and
+/// ClickHouse.
 const FLINKS_KEYS: [&str; 2] = ["table.local-time-zone", "sql.local-time-zone"];
 const OTHER_KEYS: [&str; 3] = ["timezone", "time_zone", "session_timezone"];
 
@@ -20,7 +21,7 @@ fn is_key(key: &[Token]) -> bool {
     known.any(|it| it.eq_ignore_ascii_case(&key))
 }
 
-/// The value, if the statement sets the time zone.
+/// The name of the time zone that the statement sets, if it sets one.
 pub(super) fn setting(statement: &[Token]) -> Option<Text> {
     let mut cursor = Cursor::new(statement);
     if !cursor.take("SET") {
@@ -38,7 +39,7 @@ pub(super) fn setting(statement: &[Token]) -> Option<Text> {
     (!value.is_empty()).then(|| unquoted(value))
 }
 
-/// The usual spelling of a zone's name. An offset is refused, since dialects disagree on its sign.
+/// The canonical name of a time zone. Offsets are rejected, since dialects disagree on their sign.
 pub fn time_zone_named(name: &Text) -> Result<String, Refusal> {
     time_zone_name(&name.text).ok_or_else(|| {
         let refusal = Refusal::at(name, format!("'{}' is not a time zone", name.text));
@@ -46,7 +47,7 @@ pub fn time_zone_named(name: &Text) -> Result<String, Refusal> {
     })
 }
 
-/// The suggestion for a name that is no time zone.
+/// A suggestion for the error message about an unknown time zone.
 pub fn similar_time_zone(name: &str) -> String {
     let (names, found) = (time_zone_names(), name.replace(' ', "_"));
     let is_city = |name: &&String| {
@@ -60,8 +61,9 @@ pub fn similar_time_zone(name: &str) -> String {
     suggestion.unwrap_or("write a name such as Europe/Berlin".to_owned())
 }
 
-/// Removes the statements that set the zone, and returns it unless it is UTC. With `keeps_utc`,
-/// Flink's spelling of UTC stays, so that a stored script is planned as it always was.
+/// Removes the statements that set the time zone. Returns the other tokens, and the zone unless it
+/// is UTC. With `keeps_utc`, a Flink-style SET of UTC is kept, so that a stored script's plan is
+/// unchanged.
 pub(super) fn applied(
     tokens: &[Token],
     default: Option<&str>,
@@ -100,7 +102,7 @@ pub(super) fn applied(
     Ok((kept, zone.map(str::to_owned)))
 }
 
-/// The tokens after a statement that sets their zone, if they have one.
+/// Prepends a SET statement for the time zone to the tokens, if `zone` is given.
 pub(super) fn with_setting(tokens: &[Token], zone: Option<&str>) -> Vec<Token> {
     let Some((first, zone)) = tokens.first().zip(zone) else {
         return tokens.to_vec();

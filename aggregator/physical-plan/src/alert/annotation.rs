@@ -8,25 +8,25 @@ use streamgauge_logical_plan::expression::CompileError;
 use super::bounds::truncated;
 use crate::template::{Library, Template, Value};
 
-/// The names that texts may use; `None` if they are not known yet.
+/// The label and column names that a template may use; `None` if they are not known yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Names<'n> {
     pub labels: Option<&'n [&'n str]>,
     pub columns: Option<&'n [&'n str]>,
 }
 
-/// The values of the names. Any of them may be missing.
+/// The values of a template's placeholders. Any of them may be missing.
 #[derive(Clone, Default)]
 pub(super) struct Values<'v> {
     pub labels: BTreeMap<&'v str, &'v str>,
     pub value: Option<Value<'v>>,
-    /// The first one of a name counts.
+    /// The columns for `$values`. If a name occurs twice, the first entry is used.
     pub columns: Vec<(&'v str, Value<'v>)>,
 }
 
 impl Names<'_> {
     pub fn parse(self, text: &str) -> Result<Template, CompileError> {
-        // A text that asks whether there is a label may be meant for several rules.
+        // Allow an unknown label that `if` or `with` tests: the template may serve several rules.
         let is_optional = |name: &str| {
             let is_tested = |keyword| text.contains(&format!("{keyword} {name} "));
             name.starts_with("$labels.") && ["if", "with"].into_iter().any(is_tested)
@@ -68,7 +68,7 @@ impl Names<'_> {
 }
 
 impl<'v> Values<'v> {
-    /// Stops at `bytes_max`, however much the rest of the template would add.
+    /// Renders a template. Stops at `bytes_max` bytes, however long the full output would be.
     pub fn render(&self, template: &Template, bytes_max: usize) -> String {
         let values = self.clone();
         let (data, mut text) = (Value::object(move |name| values.field(name)), String::new());
@@ -82,7 +82,8 @@ impl<'v> Values<'v> {
         truncated(&text, bytes_max)
     }
 
-    /// True if the text has placeholders for values, and all of these values are missing.
+    /// True if the template uses `$value` or `$values`, and all the values that it uses are
+    /// missing.
     pub fn are_missing_for(&self, template: &Template) -> bool {
         let names = template.placeholders.iter();
         let mut names = names.filter(|it| it.starts_with("$value")).peekable();

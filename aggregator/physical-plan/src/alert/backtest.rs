@@ -1,4 +1,4 @@
-//! Runs rules over past results, to see which alerts there would have been.
+//! Runs rules over past results, to find the alerts that they would have raised.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use super::evaluator::{AlertRecord, RuleEvaluator};
 use super::{RowAlerts, Rule, Rules};
 use crate::plan::Plan;
 
-/// A record of the topic on whose results the rules are evaluated.
+/// A past record of the source topic, on which the rules are evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PastResult<'r> {
     /// The record's Kafka timestamp.
@@ -20,16 +20,15 @@ pub struct PastResult<'r> {
     pub value: Option<&'r [u8]>,
 }
 
-/// The records that the alert topic would have got, in the order of their windows. `plan` is that
-/// of the alert topic. The results must be in the order in which they lie in their partitions, and
-/// may be of several. All groups are evaluated up to `until_ms`, or to the end of the last window
-/// with a result if that is later.
+/// Returns the records that the alert topic would have received, in window order. `plan` is the
+/// alert topic's plan. `results` may span several partitions, and must be in offset order within
+/// each. All groups are evaluated up to `until_ms`, or to the end of the last window with a result
+/// if that is later.
 ///
-/// Revised results count as if they had been there at once. So an alert that was taken back later
-/// does not appear.
+/// Only the last revision of a result is evaluated, so an alert that a revision would have
+/// withdrawn does not appear.
 ///
-/// A row of a table counts from its timestamp on, or from that of the row before it if that is
-/// later.
+/// A table row takes effect at its timestamp, or at the previous row's timestamp if that is later.
 pub fn backtest<'r>(
     plan: &Plan,
     results: impl IntoIterator<Item = PastResult<'r>>,
@@ -39,7 +38,7 @@ pub fn backtest<'r>(
     emitted
 }
 
-/// Like [`backtest`]. `reserve` gets the size of the records so far, and its error ends the test.
+/// Like [`backtest`]. Calls `reserve` with the bytes emitted so far, and stops if it fails.
 pub fn backtest_within<'r, E>(
     plan: &Plan,
     results: impl IntoIterator<Item = PastResult<'r>>,

@@ -1,5 +1,5 @@
-//! What an anomaly rule has learned of a group: its `extremes`, or its `seasonal` medians if the
-//! rule names a season.
+//! The baseline that an anomaly rule learns for a group: its `extremes`, or its `seasonal` medians
+//! if the rule has a season.
 
 use streamgauge_aggregates::window::Window;
 use streamgauge_common::codec::{CodecError, Reader};
@@ -10,19 +10,19 @@ use crate::canonical::Canonical;
 
 const WEEK_MS: i64 = 7 * 86_400_000;
 
-/// The usual value at a time, and the band around it.
+/// The predicted value at a time, and the band of normal values around it.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Forecast {
-    /// So long until there is a band.
+    /// The baseline is still learning, and will have a band in `left_ms`.
     Learning {
         left_ms: i64,
     },
-    /// Most windows have nothing at this time, so nothing can be said of a single one.
+    /// Most windows at this time are empty, so there is no band to compare a window with.
     Sparse,
     Band(Band),
 }
 
-/// The values between which a window is usual.
+/// A predicted value, and the bounds within which a window's value is not an anomaly.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Band {
     pub usual: f64,
@@ -30,7 +30,7 @@ pub struct Band {
     pub upper: f64,
 }
 
-/// How a rule learns.
+/// The kind of baseline that an anomaly rule learns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Model {
     Extremes,
@@ -45,20 +45,20 @@ pub(super) enum Baseline {
 }
 
 impl Model {
-    /// `None` if there are too few windows in the season.
+    /// The model for a rule's season, if it has one. `None` if the season has too few windows.
     pub fn new(season_ms: Option<i64>, window_ms: i64) -> Option<Model> {
         season_ms.map_or(Some(Model::Extremes), |season_ms| {
             Season::new(season_ms, window_ms).map(Model::Seasonal)
         })
     }
 
-    /// Windows that are too long for a week count as four to a week.
+    /// A seasonal model of one week. Window lengths are capped at a quarter of a week.
     pub fn weekly(window_ms: i64) -> Model {
         let season = Season::new(WEEK_MS, window_ms.min(WEEK_MS / 4));
         season.map_or(Model::Extremes, Model::Seasonal)
     }
 
-    /// How long a series must be known before it has a band.
+    /// The learning period: how much history a series needs before it has a band.
     pub fn learning_ms(&self) -> i64 {
         match self {
             Model::Extremes => extremes::LEARNING_MS,
@@ -66,7 +66,7 @@ impl Model {
         }
     }
 
-    /// How long a value has an influence on what is usual.
+    /// How long a value affects the forecast.
     pub fn memory_ms(&self) -> i64 {
         match self {
             Model::Extremes => extremes::MEMORY_MS,
@@ -74,7 +74,7 @@ impl Model {
         }
     }
 
-    /// The longest silence after which a baseline is still of use.
+    /// The longest gap in the data after which a baseline is still useful.
     pub fn pause_ms(&self) -> i64 {
         match self {
             Model::Extremes => WEEK_MS,
@@ -126,7 +126,7 @@ impl Baseline {
         }
     }
 
-    /// What is left of the baseline when its rule changes the model.
+    /// Converts the baseline when its rule changes models. `None` if it cannot be converted.
     pub fn converted(self, from: &Model, to: &Model) -> Option<Baseline> {
         match (self, from, to) {
             (same, ..) if from == to => Some(same),
@@ -137,7 +137,7 @@ impl Baseline {
         }
     }
 
-    /// Approximate memory.
+    /// The approximate memory usage, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Baseline::Extremes(it) => it.bytes(),
@@ -145,7 +145,7 @@ impl Baseline {
         }
     }
 
-    /// Encoding: u8 (0 none, 1 seasonal, from level 35 on 2 extremes) | the baseline.
+    /// Encoding: a u8 tag (0 none, 1 seasonal, 2 extremes from level 35 on), then the baseline.
     pub fn save(baseline: Option<&Baseline>, out: &mut Vec<u8>) {
         match baseline {
             None => out.push(0),

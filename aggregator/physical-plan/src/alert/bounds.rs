@@ -9,7 +9,7 @@ pub const ANNOTATION_BYTES_MAX: usize = 4_096;
 /// The annotations of an alert share this many bytes equally.
 pub const ANNOTATIONS_BYTES_MAX: usize = 64 << 10;
 
-/// Ends a text that was truncated.
+/// The suffix of a truncated text.
 const ELLIPSIS: &str = "…";
 
 /// The limit for each annotation of an alert that has `count` of them.
@@ -17,7 +17,7 @@ pub fn annotation_bytes_max(count: usize) -> usize {
     (ANNOTATIONS_BYTES_MAX / count.max(1)).min(ANNOTATION_BYTES_MAX)
 }
 
-/// The text within `bytes_max` bytes, which include the ellipsis.
+/// Truncates `text` to at most `bytes_max` bytes, including the ellipsis.
 pub fn truncated(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();
@@ -28,8 +28,8 @@ pub fn truncated(text: &str, bytes_max: usize) -> String {
     }
 }
 
-/// The value of a label. Labels identify an alert, so a truncated one ends with a hash of the
-/// whole text.
+/// Limits the size of a label value. Labels identify an alert, so a truncated value ends with a
+/// hash of the full text.
 pub fn label(text: &str) -> String {
     if text.len() <= LABEL_BYTES_MAX {
         return text.to_owned();
@@ -38,7 +38,7 @@ pub fn label(text: &str) -> String {
     truncated(text, LABEL_BYTES_MAX - hash.len()) + &hash
 }
 
-/// The longest start of the text that has at most so many bytes.
+/// The longest prefix of `text` that fits in `bytes_max` bytes.
 fn prefix(text: &str, bytes_max: usize) -> &str {
     text.split_at(text.floor_char_boundary(bytes_max)).0
 }

@@ -1,4 +1,4 @@
-//! The records of an alert topic, for those who write and those who read them. Each is a state
+//! The record format of an alert topic, shared by its writers and readers. Each record is a state
 //! change of one alert.
 //!
 //! ```text
@@ -13,12 +13,12 @@
 //!         "notify":["ops"]}
 //! ```
 //!
-//! All records of an alert have the same key. `value` and `values` are null where there is no data.
-//! `reason` is there if an alert has ended for another reason than its rule. An event is one
-//! `firing` record with `"event":true`.
+//! All records of an alert have the same key. `value` and `values` are null if there is no data.
+//! `reason` is present if something other than the rule's condition ended the alert. An event is a
+//! single `firing` record with `"event":true`.
 //!
-//! In `labels`, both NULL and the empty string are `""`. [`Change::read`] tells them apart by the
-//! key, so the records of every release yield the same alerts.
+//! In `labels`, both NULL and the empty string are written as `""`. [`Change::read`] distinguishes
+//! them by the record key, so the records of every release yield the same alerts.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -35,20 +35,20 @@ use super::digits::Thresholds;
 pub use super::hash::digest;
 use super::hash::{HASH_START, hash_labels, hash_text};
 
-/// The label that has the alert's name, for Alertmanager and whoever speaks its language.
+/// The label that holds the alert's name, for Alertmanager and compatible tools.
 pub const ALERT_NAME: &str = "alertname";
-/// The name that matchers and `group_by` may use as well.
+/// An alias of `alertname` that matchers and `group_by` also accept.
 pub const ALERT: &str = "alert";
-/// The label of a group column that is NULL.
+/// The label value for a group column that is NULL.
 pub const NULL: &str = "null";
-/// The label that lists the group columns that are NULL, separated by commas. It tells NULL from
-/// the string `null`.
+/// The label that lists the NULL group columns, separated by commas. It distinguishes NULL from the
+/// string `null`.
 pub const NULL_COLUMNS: &str = "__null__";
-/// The label that tells an event from others with the same columns.
+/// The label that distinguishes events with identical columns.
 pub const EVENT_ID: &str = "__event__";
-/// The start of the `reason` of an alert whose group has expired.
+/// The prefix of the `reason` of an alert whose group has expired.
 pub const DATA_STOPPED: &str = "the data stopped";
-/// The most columns of an event that become labels.
+/// The maximum number of an event's columns that become labels.
 const EVENT_LABELS_MAX: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,12 +59,12 @@ pub enum State {
     /// The condition no longer holds, but the alert is not over yet.
     Recovering,
     Resolved,
-    /// The alert was pending, and came to nothing.
+    /// The alert was pending, and ended without firing.
     Inactive,
 }
 
 impl State {
-    /// Whether people are to know of the alert.
+    /// True if the alert counts as firing, which includes recovering.
     pub fn is_firing(self) -> bool {
         matches!(self, Self::Firing | Self::Recovering)
     }
@@ -85,8 +85,8 @@ impl State {
     }
 }
 
-/// A time as RFC 3339 text in JSON, here in milliseconds since the epoch. It has such a text:
-/// [`Time::new`] and the reader see to that.
+/// Milliseconds since the epoch, serialized as RFC 3339 text. [`Time::new`] and deserialization
+/// clamp it to the range that such text can represent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(i64);
 
@@ -127,7 +127,7 @@ impl<'de> Deserialize<'de> for Time {
                 ))
             }
             Err(TimestampError::OutOfRange) => Ok(Time::new(0)),
-            // Results have such years with a sign, and the last ones as a number.
+            // Results write years after 9999 with a sign, and even later times as milliseconds.
             Err(_) if text.starts_with('+') => Ok(Time::new(i64::MAX)),
             Err(error) => text
                 .parse()
@@ -137,10 +137,10 @@ impl<'de> Deserialize<'de> for Time {
     }
 }
 
-/// A record's value. Only the alert's name and state must be there.
+/// The value of an alert record. Only the alert's name and state are required.
 ///
-/// Readers use the default parameters. A job writes with types that keep the order of labels and
-/// all digits of decimals.
+/// Readers use the default type parameters. A job writes with types that preserve the order of
+/// labels and all digits of decimals.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(bound(
     deserialize = "Texts: Default + Deserialize<'de>, Json: Default + Deserialize<'de>, \
@@ -159,7 +159,7 @@ pub struct Change<
     pub labels: Texts,
     #[serde(default)]
     pub annotations: Texts,
-    /// What `expr` compares.
+    /// The value that `expr` compares.
     #[serde(default)]
     pub value: Json,
     /// The columns of the result that was evaluated. Null if there was none.
@@ -179,23 +179,23 @@ pub struct Change<
     pub since: At,
     #[serde(default)]
     pub fired_at: Option<At>,
-    /// Why the alert has ended, if its rule does not say so.
+    /// Why the alert ended, if not because of its rule's condition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// True for an event. It is over as it begins, so [`Change::read`] makes it `Resolved`.
+    /// True for an event. It has no duration, so [`Change::read`] sets its state to `Resolved`.
     #[serde(rename = "event", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_event: bool,
-    /// True if the alert goes on firing in a window without a result.
+    /// True if the alert keeps firing in a window that has no result.
     #[serde(
         rename = "no_data",
         default,
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub lacks_data: bool,
-    /// The receivers.
+    /// The names of the receivers to notify.
     #[serde(default)]
     pub notify: Vec<String>,
-    /// The columns of the group alone, from the record's key.
+    /// The group columns without the rule's labels, read from the record's key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub group: BTreeMap<String, String>,
 }
@@ -203,9 +203,9 @@ pub struct Change<
 impl<Texts: Serialize, Json: Serialize, Columns: Serialize, At: Serialize>
     Change<Texts, Json, Columns, At>
 {
-    /// The value of the record, with the previous state as `before`. Readers do not keep that.
+    /// Serializes the record's value, adding the previous state as `before`, which readers ignore.
     pub fn write(mut self, before: State) -> String {
-        // Readers take the group from the key.
+        // Omit the group, since readers take it from the record's key.
         self.group.clear();
         let mut json = Vec::with_capacity(512);
         self.serialize(&mut serde_json::Serializer::with_formatter(
@@ -213,14 +213,15 @@ impl<Texts: Serialize, Json: Serialize, Columns: Serialize, At: Serialize>
             KeepVerbatim,
         ))
         .expect("an object with string keys can be written to memory");
-        // Quotes inside strings are escaped, so this finds the member that follows `state`.
+        // Insert `before` after `state`. The search cannot match inside a string, where quotes are
+        // escaped.
         let with_before = format!(r#","before":"{}","labels":"#, before.name());
         String::from_utf8_lossy(&json).replacen(r#","labels":"#, &with_before, 1)
     }
 }
 
-/// JSON text that [`Change::write`] embeds as it is. serde_json's `RawValue` would do the same, but
-/// its feature gives a member name a special meaning in all JSON that the broker parses.
+/// JSON text that [`Change::write`] embeds verbatim. serde_json's `RawValue` would do the same, but
+/// enabling its feature reserves a member name in all JSON that the broker parses.
 pub(super) struct Verbatim(pub String);
 
 impl Serialize for Verbatim {
@@ -242,7 +243,7 @@ impl Formatter for KeepVerbatim {
 }
 
 impl Change {
-    /// Reads a record; `None` if it has no value. The error is for the log.
+    /// Parses an alert record. Returns `None` if it has no value. The error is meant for logging.
     pub fn read(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Option<Change>, String> {
         let Some(value) = value else {
             return Ok(None);
@@ -263,7 +264,7 @@ impl Change {
         Ok(Some(change))
     }
 
-    /// Lets routes and silences match the columns of an event.
+    /// Copies an event's columns into its labels, so that routes and silences can match them.
     fn label_columns(&mut self) {
         let is_label = |(name, value): &(&String, &Value)| {
             !value.is_null() && ![ALERT, ALERT_NAME].contains(&name.as_str())
@@ -274,7 +275,7 @@ impl Change {
         }
     }
 
-    /// The labels that people read.
+    /// The labels to display to users: all except the internal event id.
     pub fn shown_labels(&self) -> impl Iterator<Item = (&String, &String)> {
         self.labels.iter().filter(|(name, _)| *name != EVENT_ID)
     }
@@ -298,14 +299,14 @@ impl Change {
         }
     }
 
-    /// Whether this label stands for a group column that is NULL.
+    /// True if `label` is a group column whose value is NULL.
     pub fn is_null(&self, label: &str) -> bool {
         let nulls = self.labels.get(NULL_COLUMNS);
         nulls.is_some_and(|nulls| nulls.split(',').any(|name| name == label))
     }
 
-    /// Applies the limits of [`bounds`], which applications and earlier releases do not know.
-    /// String values have the limit of an annotation.
+    /// Applies the size limits of [`bounds`], which records from applications or earlier releases
+    /// may exceed. String values have the same limit as an annotation.
     pub fn truncate(&mut self) {
         for text in self.labels.values_mut().chain(self.group.values_mut()) {
             *text = bounds::label(text);
@@ -321,7 +322,7 @@ impl Change {
         }
     }
 
-    /// The value of a label; the alert's name is one as well.
+    /// The value of a label. `alert` and `alertname` return the alert's name.
     pub fn label(&self, name: &str) -> Option<&str> {
         if matches!(name, ALERT | ALERT_NAME) {
             return Some(&self.alert);
@@ -329,25 +330,25 @@ impl Change {
         self.labels.get(name).map(String::as_str)
     }
 
-    /// The labels with the alert's name among them, as Alertmanager has them.
+    /// All labels, including the alert's name as `alertname`, as in Alertmanager.
     pub fn all_labels(&self) -> BTreeMap<&str, &str> {
         let labels = self.labels.iter();
         let labels = labels.map(|(name, value)| (name.as_str(), value.as_str()));
         labels.chain([(ALERT_NAME, self.alert.as_str())]).collect()
     }
 
-    /// A hash of the alert's name and labels, the same as Alertmanager's. It stays the same as long
-    /// as the alert exists, so that receivers recognise a message that comes again.
+    /// A hash of the alert's name and labels, equal to Alertmanager's fingerprint. It is stable for
+    /// the alert's lifetime, so that receivers can recognise repeated notifications.
     pub fn fingerprint(&self) -> String {
         format!("{:016x}", hash_labels(HASH_START, &self.all_labels()))
     }
 
-    /// When the alert began to fire, or its condition to hold.
+    /// When the alert began to fire or, if it has not fired, when its condition first held.
     pub fn began_at(&self) -> Time {
         self.fired_at.unwrap_or(self.since)
     }
 
-    /// What the rule's author wrote for people, or else the condition and what it found.
+    /// The `summary` or `description` annotation, or else the condition and its current value.
     pub fn summary(&self) -> String {
         let written = ["summary", "description"].into_iter();
         let mut written = written.filter_map(|name| self.annotations.get(name));
@@ -358,7 +359,7 @@ impl Change {
         }
     }
 
-    /// Like [`text`], with a number rounded to the digits that tell it from the thresholds.
+    /// Like [`text`], but rounds a number, keeping enough digits to distinguish it from thresholds.
     pub fn value_text(&self, value: &Value) -> String {
         let columns = self.values.iter().map(|it| (it.0.as_str(), it.1.as_f64()));
         text_beside(value, &Thresholds::of(&self.expr, columns))
@@ -372,7 +373,7 @@ fn object_or_null<'de, D: Deserializer<'de>, Columns: Default + Deserialize<'de>
     Ok(object.unwrap_or_default())
 }
 
-/// A value as people read it: without the quotes of a text.
+/// Formats a value for display: a string without its quotes, anything else as JSON.
 pub fn text(value: Value) -> String {
     match value {
         Value::String(text) => text,
@@ -380,8 +381,8 @@ pub fn text(value: Value) -> String {
     }
 }
 
-/// Like [`text`], with a number rounded to the digits that tell it from the numbers in a
-/// condition. For the values of an alert, use [`Change::value_text`].
+/// Like [`text`], but rounds a number, keeping enough digits to distinguish it from the numbers in
+/// `condition`. For the values of an alert, use [`Change::value_text`].
 pub fn rounded_for(value: &Value, condition: &str) -> String {
     text_beside(value, &Thresholds::of(condition, std::iter::empty()))
 }
@@ -393,15 +394,15 @@ fn text_beside(value: &Value, thresholds: &Thresholds) -> String {
     }
 }
 
-/// Names an alert in the cluster: a hash of its topic, its name and its labels.
+/// Identifies an alert in the cluster: a hash of its topic, its name and its labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AlertId(u64);
 
 impl AlertId {
     pub fn new(topic: &str, change: &Change) -> AlertId {
         let hash = hash_labels(hash_text(HASH_START, topic), &change.all_labels());
-        // Earlier releases stored NULL and the empty string under the plain hash. The empty string
-        // has another id, so that such an entry can be recognised.
+        // Earlier releases stored both NULL and the empty string under the plain hash. Give the
+        // empty string a different id, so that such an old entry can be recognised.
         match change.group.values().any(String::is_empty) {
             true => AlertId(hash_text(hash, "")),
             false => AlertId(hash),
@@ -409,7 +410,7 @@ impl AlertId {
     }
 }
 
-/// JSON's numbers do not hold 64 bits everywhere.
+/// Serializes as hex text, since not all JSON parsers preserve 64-bit numbers.
 impl Serialize for AlertId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(&format_args!("{:016x}", self.0))

@@ -1,4 +1,4 @@
-//! The columns of an aggregation's results, as alert rules see them.
+//! The result columns of an aggregation that alert rules can read.
 
 use std::borrow::Cow;
 
@@ -17,28 +17,28 @@ use streamgauge_logical_plan::logical::series::RowKind;
 
 use crate::plan::{Plan, ResultSource};
 
-/// The columns have the order that their slots in a decoded result have: the window's start, end
-/// and last millisecond, the group, the rest.
+/// The result columns, in the order of their slots in a decoded row: the window's start, end and
+/// last millisecond, then the group columns, then the value columns.
 #[derive(Debug, Clone)]
 pub struct Columns {
     columns: Vec<Column>,
-    /// The first column that is neither of the window nor of the group.
+    /// The index of the first value column, after the window and group columns.
     first_value: usize,
     projection: Projection,
     compilation: Compilation,
     /// See [`Plan::has_simultaneous_rows`].
     pub has_simultaneous_rows: bool,
-    /// True if conditions read the rows as a job reads its records, since they may have any column.
+    /// True if rows may have any column. Conditions then read them as a job reads source records.
     pub has_unknown_columns: bool,
 }
 
 #[derive(Debug, Clone)]
 struct Column {
-    /// Empty if a column of the result hides this one, and for the window of a table.
+    /// Empty if a result column has the same name, and for the window columns of a table.
     name: String,
-    /// `None` for a list.
+    /// The column's type, or `None` if it is a list.
     static_type: Option<StaticType>,
-    /// Known only for the window, and for texts that the source declares or casts as STRING.
+    /// Known only for window columns, and for columns that the source declares or casts as STRING.
     declared: DeclaredType,
 }
 
@@ -47,7 +47,7 @@ const WINDOW_END: usize = 1;
 const WINDOW_TIME: usize = 2;
 
 impl Columns {
-    /// The columns of the results that a plan makes.
+    /// The result columns of the plan `source`.
     pub fn of(source: &Plan, rules: &Declaration, compilation: Compilation) -> Columns {
         let column = |name: &str, static_type| Column {
             name: name.to_string(),
@@ -84,7 +84,8 @@ impl Columns {
         for (slot, column) in columns.iter_mut().enumerate() {
             let mut field = column.name.clone();
             if source.writes_table() && slot <= WINDOW_TIME {
-                // The slot stays NULL, and the table may have a column of this name.
+                // A table has no window, so this slot stays NULL. Free its name for the table's
+                // columns.
                 column.name.clear();
                 field = format!("\0{slot}");
             }
@@ -93,7 +94,7 @@ impl Columns {
         let has_unknown_columns = matches!(source.row_kind(), RowKind::Event { has_unknown_columns } if has_unknown_columns);
         let conditions = rules.rules.iter().flat_map(|rule| &rule.expr);
         for condition in conditions.filter(|_| has_unknown_columns) {
-            // This assigns the slots. The rule reports any error.
+            // Compile only to assign slots to the columns. The rule reports any error later.
             drop(compile(&condition.text, &mut projection));
         }
         Columns {
@@ -106,8 +107,8 @@ impl Columns {
         }
     }
 
-    /// Compiles an expression over these columns. The flag says whether it reads those of the
-    /// window, so that it may change from window to window without any records.
+    /// Compiles an expression over these columns. The flag is true if it reads a window column, so
+    /// that its value can differ between empty windows.
     pub fn compile(&self, text: &str) -> Result<(Expression, bool), CompileError> {
         if self.has_unknown_columns {
             return Ok((compile(text, &mut self.projection.clone())?, false));
@@ -127,7 +128,7 @@ impl Columns {
         Ok((expression, reads_window))
     }
 
-    /// The slot of the first column that is neither of the window nor of the group.
+    /// The slot of the first value column, after the window and group columns.
     pub fn first_value(&self) -> usize {
         self.first_value
     }
@@ -143,13 +144,13 @@ impl Columns {
         values.map(|column| column.name.as_str())
     }
 
-    /// Decodes a result; `None` if it is no JSON object.
+    /// Decodes a result. Returns `None` if it is not a JSON object.
     pub fn decode<'a>(&self, json: &'a str) -> Option<Row<'a>> {
         let mut row = Row::new();
         self.decode_into(json.as_bytes(), &mut row).map(|()| row)
     }
 
-    /// The same with a row that has learned the layouts of earlier results.
+    /// Like `decode`, but reuses `row`, which caches the field layouts of earlier results.
     pub fn decode_into<'a>(&self, json: &'a [u8], row: &mut Row<'a>) -> Option<()> {
         let record = RecordInput {
             value: Some(json),
@@ -166,26 +167,26 @@ impl Columns {
             let time = timestamp_text(end_ms.saturating_sub(1));
             *field = Field::Value(Value::String(Cow::Owned(time)));
         }
-        // A column that is of another type than it should be counts as NULL.
+        // Treat a column with an unexpected type as NULL.
         row.errors_are_null = true;
         Some(())
     }
 
-    /// Completes the row of a result in this window, if the source's results omit a bound.
+    /// Fills in the row's window columns from `window`, if the source's results omit a bound.
     pub fn add_omitted_bounds(source: &Plan, window: Window, row: &mut Row<'_>) {
         if !source.lacks_bounds() {
             return;
         }
         let times = [window.start(), window.end(), window.max_timestamp()];
-        // A timestamp does not tell where a session began.
+        // Skip the start of a session, which cannot be derived from the result's timestamp.
         let known = usize::from(source.window.is_session() && !source.has_irregular_rows());
         for (field, time) in row.fields.iter_mut().zip(times).skip(known) {
             *field = Field::Value(Value::String(timestamp_text(time).into()));
         }
     }
 
-    /// The columns that are neither of the window nor of the group, each with its value; `None` for
-    /// a list.
+    /// The name and value of each column after the window and group columns. A list's value is
+    /// `None`.
     pub fn values<'r>(
         &'r self,
         row: &'r Row<'_>,

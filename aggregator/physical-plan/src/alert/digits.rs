@@ -4,25 +4,26 @@ use streamgauge_common::decimal::Decimal;
 use streamgauge_common::value::Value;
 
 const DIGITS_MAX: u32 = 12;
-/// Limits are computed from this many numbers of a condition.
+/// The maximum number of a condition's operands from which thresholds are computed.
 const OPERANDS_MAX: usize = 8;
-/// The relative error of a computed limit.
+/// The relative floating-point error that a computed threshold may have.
 const NOISE: f64 = 1e-13;
-/// A share that is nearly all must not read as all.
+/// Avoid rounding up to these values, so that nearly 100% is not displayed as 100%.
 const WHOLES: [f64; 2] = [1.0, 100.0];
 
-/// The magnitudes that a rule compares.
+/// The absolute values that a rule compares, which rounding must not reach or cross.
 #[derive(Default)]
 pub(super) struct Thresholds {
     literals: Vec<f64>,
-    /// These include the value that is to be shown.
+    /// The values of the columns in the condition, including the value being formatted.
     columns: Vec<f64>,
-    /// The results of the rule's operators on any two of these, for a limit such as `1 - 0.001`.
+    /// The condition's arithmetic applied to each pair of operands, for thresholds such as `1 -
+    /// 0.001`.
     computed: Vec<f64>,
 }
 
 impl Thresholds {
-    /// Reads the text of a condition, since an alert's record has no other form of it.
+    /// Extracts the thresholds from a condition's text, the only form that an alert record has.
     pub fn of<'c>(
         condition: &str,
         columns: impl Iterator<Item = (&'c str, Option<f64>)>,
@@ -33,7 +34,7 @@ impl Thresholds {
             before = [before[1], letter];
             !(is_exponent || letter.is_alphanumeric() || "._".contains(letter))
         }));
-        // The last two bound the band of an anomaly rule.
+        // Keep the columns in the condition, and `lower` and `upper`, the band of an anomaly rule.
         let columns =
             columns.filter(|it| words.contains(&it.0) || ["lower", "upper"].contains(&it.0));
         let literals: Vec<f64> = words.iter().filter_map(|word| word.parse().ok()).collect();
@@ -59,7 +60,8 @@ impl Thresholds {
         }
     }
 
-    /// Numbers keep at least two decimal places, or three significant digits if they are below 1.
+    /// Formats a value. Numbers keep at least two decimal places, or three significant digits
+    /// below 1.
     pub fn text(&self, value: &Value<'_>) -> String {
         let decimal = match value {
             Value::Null => return "no data".to_string(),
@@ -81,7 +83,7 @@ impl Thresholds {
 
     fn tells_apart(&self, exact: f64, shown: f64, digits: u32) -> bool {
         let keeps_side = |other: &f64| shown.partial_cmp(other) == exact.partial_cmp(other);
-        // Another column is rounded too, so it must not come to the same text.
+        // Other columns are rounded too, and must not round to the same text as this value.
         let is_apart = |other: &f64| (shown - other).abs() > 0.5 / 10_f64.powi(digits as i32);
         let mut columns = self.columns.iter().filter(|it| **it != exact);
         let differs = |one: f64, other: &f64| (one - other).abs() > one * NOISE;

@@ -2,13 +2,14 @@
 //!
 //! A result may be revised after its evaluation. So the evaluator keeps the verdicts of the windows
 //! that can still change, and replays them when a revision arrives. If an alert's state then
-//! differs from the last reported one, it emits the difference. It also reports an alert that
-//! should have fired and has ended already, unless one is firing. Records that were emitted for
-//! earlier windows are not retracted.
+//! differs from the last reported one, it emits the change. It also reports an alert that should
+//! have fired and has already ended, unless that rule's alert is firing. Records that were emitted
+//! for earlier windows are not retracted.
 //!
-//! During a long silence, most windows have the same verdicts, so the evaluator skips to the next
-//! window that emits a record. After `forget_after` it forgets the group, unless an alert fires on
-//! the silence itself. That alert stays until the group has a result again.
+//! While a group is silent (has no results), most windows have the same verdicts, so the evaluator
+//! skips to the next window that emits a record. After `forget_after` it drops the group's state,
+//! unless an alert fires on the silence itself. That alert stays until the group has a result
+//! again.
 
 use streamgauge_aggregates::partial::LossMark;
 use streamgauge_aggregates::window::{Window, WindowAssigner};
@@ -45,16 +46,16 @@ pub struct RuleEvaluator {
     evaluated_to: Option<i64>,
     /// The end of the last window with a result.
     seen_to: i64,
-    /// Set while the group is silent and the silence cannot raise an alert. Its windows are then
-    /// skipped until the next result, and count as having these verdicts.
+    /// Set while the group has no results and empty windows cannot raise an alert. Its windows are
+    /// then skipped until the next result, and count as having these verdicts.
     asleep: Option<Verdicts>,
     history: History,
-    /// Windows that end by this time are not evaluated again. Other rules have evaluated them, or
-    /// the alerts have changed too often since.
+    /// Windows that end by this time are not re-evaluated, because earlier rules evaluated them or
+    /// the verdict history has reached its size limit.
     fixed_to: Option<i64>,
-    /// One for each rule.
+    /// The alert state of each rule, in rule order.
     alerts: Vec<Alert>,
-    /// See [`RuleEvaluator::take_failure`]. This is not saved.
+    /// See [`RuleEvaluator::take_failure`]. This flag is not serialized.
     has_failed: bool,
     /// [`RuleEvaluator::save`] leaves this out, since earlier releases cannot read it.
     pub visibility: Visibility,
@@ -73,13 +74,13 @@ pub struct Alert {
 }
 
 impl RuleEvaluator {
-    /// The window to evaluate next if no result arrives for it. `None` if the group is unknown, or
-    /// has been silent for so long that it is forgotten.
+    /// The next window to evaluate even if it has no result. `None` if the group is unknown, its
+    /// empty windows are being skipped, or it has expired.
     pub fn next_silent(&self, rules: &Rules) -> Option<Window> {
         let window = rules.windows.next_ending_after(self.evaluated_to?)?;
         let is_due = match (window.start() < self.known_to(rules), self.asleep) {
             (true, asleep) => asleep.is_none(),
-            // The rules have changed, and the new ones may end the alert.
+            // The group has expired, but changed rules may have to end its firing alert.
             (false, None) => self.has_firing(),
             (false, Some(_)) => self.has_firing() && !rules.keep_silence_at(window.end()),
         };
@@ -102,11 +103,11 @@ impl RuleEvaluator {
         heard_to.saturating_add(rules.forget_after_ms)
     }
 
-    /// Evaluates a closed window. `result` is the group's latest result in it, as JSON. Windows
-    /// must come in order, except that a window comes again when its result is revised.
+    /// Evaluates a closed window. `result` is the group's latest result in it, as JSON. Call this
+    /// in window order, and again for a window whose result is revised.
     ///
-    /// All windows up to `silent_to_ms` are closed and have no result of this group. So the
-    /// evaluator may skip to the next of them that emits a record.
+    /// All windows up to `silent_to_ms` must be closed and have no result for this group, so that
+    /// the evaluator can skip to the next one that emits a record.
     pub fn evaluate(
         &mut self,
         rules: &Rules,
@@ -149,7 +150,7 @@ impl RuleEvaluator {
             &forecasts,
             |context, verdicts| {
                 let mut verdicts = self.for_phases(rules, verdicts);
-                // Sessions and single rows have no fixed times, so none of them can count as
+                // Skip sessions and single rows: they have no fixed times, so cannot count as
                 // missing.
                 if let Some(losses) = losses
                     .filter(|_| window.end() >= self.seen_to && !rules.source.window.is_session())
@@ -178,7 +179,7 @@ impl RuleEvaluator {
         self.evaluated_to >= Some(window.end())
     }
 
-    /// True if a condition has held in a window that can be revised.
+    /// True if a condition has held in a window that can still be revised, or if `fixed_to` is set.
     pub fn has_held(&self) -> bool {
         self.fixed_to.is_some() || self.history.runs().any(|(_, it)| it != it.without_holds())
     }
@@ -206,7 +207,7 @@ impl RuleEvaluator {
         )
     }
 
-    /// See [`Rule::verdict_in`].
+    /// Adjusts each verdict to its alert's current phase. See [`Rule::verdict_in`].
     fn for_phases(&self, rules: &Rules, mut verdicts: Verdicts) -> Verdicts {
         for (at, (rule, alert)) in rules.iter().zip(&self.alerts).enumerate() {
             verdicts.set(at, rule.verdict_in(alert.now.phase, verdicts.get(at)));
@@ -214,7 +215,7 @@ impl RuleEvaluator {
         verdicts
     }
 
-    /// Fires the alerts that an early result of the next window is enough to decide.
+    /// Fires the alerts whose conditions an early result of the still open window already decides.
     pub fn fire_early(
         &mut self,
         rules: &Rules,
@@ -290,13 +291,13 @@ impl RuleEvaluator {
         })
     }
 
-    /// Discards the verdicts of a window after the last result, and of all later windows. The next
-    /// evaluation reports the difference.
+    /// Discards the verdicts of `from`, a window after the last result, and of all later windows.
+    /// The next evaluation emits any resulting state change.
     pub(super) fn withdraw_silence(&mut self, rules: &Rules, from: Window) {
         if !self.has_evaluated(from) {
             return;
         }
-        // Settled verdicts cannot be discarded, but the group must be evaluated from here on.
+        // Settled verdicts are kept, but lower `fixed_to` so that evaluation can resume at `from`.
         self.fixed_to = self.fixed_to.map(|it| it.min(from.start()));
         self.history.truncate(from.start());
         (self.evaluated_to, self.asleep) = (Some(from.start()), None);
@@ -360,7 +361,7 @@ impl RuleEvaluator {
             return;
         };
         let windows = &rules.windows;
-        // The first window that ends at or after a time.
+        // Finds the first window that ends at or after `time_ms`.
         let ending_at = |time_ms: i64| windows.next_ending_after(time_ms.saturating_sub(1));
         let forgotten = ending_at(self.known_to(rules));
         let open = windows.next_ending_after(to_ms);
@@ -386,8 +387,8 @@ impl RuleEvaluator {
         self.evaluated_to = Some(passed.end());
     }
 
-    /// The forecasts of an alert's rule for the windows that begin at these times. `None` if it is
-    /// no anomaly rule.
+    /// The forecasts of the rule `alert` for the windows that begin at `starts_ms`. `None` if it is
+    /// not an anomaly rule.
     pub fn forecast_at(
         &self,
         rules: &Rules,
@@ -436,7 +437,8 @@ impl RuleEvaluator {
         self.alerts = later
             .iter()
             .map(|rule| {
-                // A rule is relabelled only if no new rule has its name and labels.
+                // An old rule counts as relabelled only if no new rule has both its name and
+                // labels.
                 let is_relabelled = |known: &Rule| {
                     known.alert == rule.alert && !later.iter().any(|it| it.is_same_alert(known))
                 };
@@ -497,8 +499,8 @@ impl RuleEvaluator {
         })
     }
 
-    /// Ends the alerts of a group that has been silent for too long, except those that fire on the
-    /// silence.
+    /// Ends the alerts of a group that has had no results for `forget_after`, except those that
+    /// fire on the missing data.
     fn forget(
         &mut self,
         context: &EvalContext<'_>,
@@ -585,7 +587,8 @@ impl RuleEvaluator {
             && window.end() <= known_ms
         {
             let of_silence = look(rules, group, window, None, &[], |_, verdicts| verdicts);
-            // The results in between may be in flight, or older than the rules.
+            // Do not fire on empty windows here: their results may be in flight, or predate the
+            // rules.
             let of_silence = match rules.has_group_time() {
                 true => of_silence.without_holds(),
                 false => of_silence,
@@ -604,10 +607,10 @@ impl RuleEvaluator {
         true
     }
 
-    /// Settles the windows that are closed at this time, since they get no more revisions.
+    /// Finalises the verdicts of the windows closed at `late_at`, which can no longer be revised.
     pub fn settle(&mut self, rules: &Rules, late_at: i64) {
         let evaluated_to = self.evaluated_to.unwrap_or(i64::MIN);
-        // A window that ends right after an instant is closed at that instant.
+        // A window is closed at its last millisecond, which is one before its end.
         let closed_ms = late_at.saturating_add(1);
         let to_ms = match closed_ms < evaluated_to {
             true => rules.windows.next_ending_after(closed_ms),
@@ -617,8 +620,8 @@ impl RuleEvaluator {
         while self.settle_next(rules, to_ms) {}
     }
 
-    /// Settles the first run of windows with equal verdicts, up to this time. Returns false if
-    /// there is none.
+    /// Moves the oldest run of equal verdicts, up to `to_ms`, from the history into each alert's
+    /// `settled` state. Returns false if there is none.
     fn settle_next(&mut self, rules: &Rules, to_ms: i64) -> bool {
         let Some((span, verdicts)) = self.history.settle_next(to_ms) else {
             return false;
@@ -631,7 +634,7 @@ impl RuleEvaluator {
         true
     }
 
-    /// Approximate memory on the heap.
+    /// The approximate heap usage, in bytes.
     pub fn heap_bytes(&self) -> usize {
         let baselines = self
             .alerts
@@ -758,11 +761,11 @@ impl Alert {
         if reported == now {
             return;
         }
-        // Emit the end first, or a consumer would take the old alert for the new one.
+        // End the previous alert first, or a consumer would confuse it with the new one.
         if now == Phase::Inactive || now == Phase::Pending {
             self.end(context, rule, None, emitted);
         }
-        // A revised result can show an alert that has fired and is recovering already.
+        // After a revision, an alert may already be recovering. Emit its firing record first.
         if now == Phase::Recovering && !reported.is_up() {
             let mut fired = self.now;
             fired.phase = Phase::Firing;
@@ -862,7 +865,7 @@ impl Alert {
     }
 }
 
-/// The states of an alert while the windows of a history are replayed.
+/// The outcome of replaying a verdict history for one alert.
 struct Course {
     /// The completed periods in which the alert fired.
     over: Vec<Episode>,
@@ -899,7 +902,7 @@ impl Course {
         Course { over, last }
     }
 
-    /// True if the alert fired at some time during this episode.
+    /// True if, in this replay, the alert was firing at any time during `episode`.
     fn meets(&self, episode: &Episode) -> bool {
         let begins_at_ms = episode.state.fired_at_ms;
         let mut over = self.over.iter();

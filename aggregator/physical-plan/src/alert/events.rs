@@ -1,7 +1,6 @@
-//! Evaluates rules on rows that are events: those of a filter, a deduplication, a join or a
-//! pattern.
+//! Evaluates rules on events: the rows of a filter, a deduplication, a join or a pattern.
 //!
-//! Each row that meets a rule's condition gives one record, which nothing resolves. No state is
+//! Each row that meets a rule's condition emits one record, which is never resolved. No state is
 //! kept.
 
 use serde_json::{Map, Value as Json};
@@ -23,10 +22,10 @@ impl Rules {
         self.iter().any(Rule::is_of_events)
     }
 
-    /// True for a tombstone that ends nothing, and for a revised event that has been notified.
+    /// True for a tombstone that cannot end an alert, or a revision that meets no additional rule.
     pub(crate) fn ignores(&self, record: &RecordRef<'_>) -> bool {
         let Some(value) = record.value else {
-            // An event has happened, even if its row is taken back.
+            // Retracting its row does not undo an event.
             return self.are_over_unkeyed_events() || self.source.has_simultaneous_rows();
         };
         let Some(before) = replaced_row(record).filter(|_| self.has_events()) else {
@@ -42,8 +41,8 @@ impl Rules {
             .any(|rule| holds(rule, &now) && !holds(rule, &before))
     }
 
-    /// True for an event without a key that [`Rules::detect`] would pass over. Most are such, and
-    /// need not go through the internal topic.
+    /// True for an unkeyed event for which [`Rules::detect`] would emit nothing. That applies to
+    /// most events, which then need not be sent through the internal topic.
     pub fn filter_out<'a>(&self, record: &RecordRef<'a>, row: &mut Row<'a>) -> bool {
         let is_json = self.are_over_unkeyed_events() && self.source.avro.is_none();
         let instant = Window::new(record.timestamp, record.timestamp.saturating_add(1));
@@ -59,8 +58,8 @@ impl Rules {
         self.iter().all(|rule| rule.passes_over(row))
     }
 
-    /// Adds a record for each rule whose condition a row meets. The row is JSON, and has this
-    /// timestamp. Returns false if a rule could not be evaluated.
+    /// Emits a record for each event rule whose condition holds for the row `json` at `time_ms`.
+    /// Returns false if a rule could not be evaluated.
     pub fn detect(
         &self,
         group: &[u8],
@@ -98,7 +97,7 @@ impl Rules {
     }
 }
 
-/// The `values` of an event: its row, or the start of each column if the record could not hold it.
+/// The `values` field of an event's record: its row, with the columns truncated if it is too large.
 pub fn values(row: &str) -> String {
     if row.len() <= ANNOTATIONS_BYTES_MAX {
         return row.to_owned();

@@ -1,4 +1,4 @@
-//! Learns the range in which a group's values have been, whatever their distribution.
+//! Learns the range of a group's past values, without assuming a distribution.
 //!
 //! Three signals each have a minimum and a maximum for each of the last 28 days:
 //!
@@ -7,9 +7,10 @@
 //! - the moving average of its difference from the hour's profile, which finds a shift that is
 //!   unusual only for the time of day.
 //!
-//! The band has the values that keep all three within their ranges, plus a margin. That margin is
-//! wider while the history is short, since new extremes are common then. An excursion becomes part
-//! of the ranges only once it has ended or has lasted for hours, so that its alert stays up.
+//! The band contains the values that keep all three signals within their ranges, plus a margin. The
+//! margin is wider while the history is short, since new extremes are common then. An excursion
+//! outside the band widens the ranges only once it has ended or lasted for hours, so that its alert
+//! keeps firing.
 //!
 //! The constants were chosen on half of the series of `benches/anomalies`. A group takes 1.6 KB.
 
@@ -25,17 +26,18 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const DAYS: i64 = 28;
 pub(super) const MEMORY_MS: i64 = DAYS * DAY_MS;
 pub(super) const LEARNING_MS: i64 = DAY_MS;
-/// Longer windows give too few values in a day.
+/// The minimum number of windows to learn from, since long windows give too few values in a day.
 const LEARNING_WINDOWS: u32 = 12;
 /// An excursion that has lasted this long is the new normal.
 const EXCURSION_MS_MAX: i64 = 6 * HOUR_MS;
-/// The margin at the default sensitivity, as a part of the range: for ever, and on the second day.
+/// The band's margin at the default sensitivity, as a fraction of the range. `YOUNG_MARGIN`,
+/// divided by the baseline's age in days, is added to it.
 const MARGIN: f64 = 0.015;
 const YOUNG_MARGIN: f64 = 0.2;
-/// The weight of a day in the profile.
+/// The weight of the latest day in the hourly profile's moving average.
 const PROFILE_WEIGHT: f64 = 0.3;
-/// For each signal: the windows that it averages, its factor on the margin, and the days of history
-/// that it needs.
+/// For each signal: the number of windows that it averages, its margin multiplier, and the days of
+/// history that it needs.
 const SIGNALS: [(f64, f64, i64); 3] = [(1.0, 1.0, 1), (12.0, 1.0, 1), (24.0, 2.0, 2)];
 
 /// The minimum and the maximum of each signal.
@@ -64,11 +66,11 @@ pub(super) struct Extremes {
     last_ms: i64,
     windows: u32,
     signals: [f64; 3],
-    /// By day since 1970, the oldest first.
+    /// The ranges of each day, with its number since 1970, oldest first.
     days: VecDeque<(i64, Ranges)>,
-    /// The ranges of the excursion that goes on, and its start.
+    /// The start time and the ranges of the current excursion outside the band, if any.
     excursion: Option<(i64, Ranges)>,
-    /// The usual mean of each hour of the day in UTC.
+    /// The moving average of the mean value in each hour of the day, in UTC.
     profile: [Option<f64>; 24],
     /// The mean and the number of the values in the hour of the last window.
     hour: (f64, u32),
@@ -79,7 +81,7 @@ fn hour_of_day(time_ms: i64) -> usize {
 }
 
 impl Extremes {
-    /// Continues from the bands of another model, which come in the order of their times.
+    /// Builds a baseline from the bands of another model, which must be in time order.
     pub fn of_bands(bands: impl Iterator<Item = (i64, Band)>) -> Extremes {
         let mut extremes = Extremes::default();
         for (at_ms, band) in bands {
@@ -95,7 +97,8 @@ impl Extremes {
         extremes
     }
 
-    /// The band of the next window. Any other window gets the range of the value alone.
+    /// The forecast for a window. The moving averages narrow its band only if the window is later
+    /// than the last one learned.
     pub fn forecast(&self, window: Window, sensitivity: f64) -> Forecast {
         let at_ms = window.start();
         let left_ms = match self.windows {
@@ -124,9 +127,9 @@ impl Extremes {
             else {
                 continue;
             };
-            // Without the second term, rounding would take a constant series out of its band.
+            // The second term keeps a constant series inside its band despite rounding errors.
             let width = (high - low) * margin * factor + 1e-9 * self.signals[0].abs();
-            // The values that take the moving average to the ends of its range.
+            // Solve for the values that would move the moving average to the ends of its range.
             let [lower, upper] =
                 [low - width, high + width].map(|it| offset + signal + (it - signal) * windows);
             band = Some(band.map_or([lower, upper], |[least, most]| {
@@ -145,7 +148,7 @@ impl Extremes {
 
     /// Learns the value of the next window.
     pub fn learn(&mut self, window: Window, value: f64, sensitivity: f64) {
-        // Differences must stay finite.
+        // Ignore values so large that differences between them could overflow.
         if !(value * 4.0).is_finite() {
             return;
         }
@@ -164,7 +167,7 @@ impl Extremes {
             if let Some(input) = input {
                 *signal += (input - *signal) / windows.min(self.windows.into());
             }
-            // The average of the first few values scatters more than later ones.
+            // Skip the average of the first few values, which varies more than later averages.
             if f64::from(self.windows) > windows / 2.0 {
                 ranges.0[at] = [*signal; 2];
             }
@@ -198,7 +201,7 @@ impl Extremes {
         }
     }
 
-    /// Approximate memory.
+    /// The approximate memory usage, in bytes.
     pub fn bytes(&self) -> usize {
         size_of::<Extremes>() + self.days.len() * size_of::<(i64, Ranges)>()
     }
@@ -210,7 +213,7 @@ impl Extremes {
     /// | profile: 24 times f64, NaN if unknown | hour: mean f64, count unsigned
     /// ```
     ///
-    /// Numbers of a fixed length are little-endian.
+    /// Fixed-width numbers are little-endian.
     pub fn save(&self, out: &mut Vec<u8>) {
         let put_all = |out: &mut Vec<u8>, numbers: &[f64]| {
             out.extend(numbers.iter().flat_map(|it| it.to_le_bytes()));

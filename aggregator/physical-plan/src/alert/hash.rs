@@ -1,11 +1,11 @@
-//! FNV-1a with 64 bits, over names and values that each end with the byte 255.
+//! 64-bit FNV-1a hashing of names and values, each terminated by the byte 255.
 
 use std::collections::BTreeMap;
 
 pub const HASH_START: u64 = 0xcbf2_9ce4_8422_2325;
 const HASH_PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// A short name for a text, always the same.
+/// A stable hash of `text`, as 16 hex digits.
 pub fn digest(text: &str) -> String {
     format!("{:016x}", hash_text(HASH_START, text))
 }

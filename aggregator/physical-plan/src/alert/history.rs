@@ -1,8 +1,8 @@
 //! The verdicts of the rules on a group's windows that may still be revised.
 //!
-//! Neighbouring windows with equal verdicts share one entry. So a group that is
-//! silent for a day costs no more than one that is silent for a minute. If the rules say something
-//! else again and again, the oldest windows are settled early, and can no longer be revised.
+//! Adjacent windows with equal verdicts share one entry, a run. So a group without results for a
+//! day costs no more than one without results for a minute. If the verdicts change too often, the
+//! oldest windows are finalised early, and can no longer be revised.
 
 use std::collections::VecDeque;
 
@@ -12,22 +12,22 @@ use streamgauge_logical_plan::declaration::RULES_MAX;
 
 use super::state::Verdict;
 
-/// How many stretches of time are kept of a group. They take 32 KB.
+/// The maximum number of runs of equal verdicts kept for a group. They take 32 KB.
 const RUNS_MAX: usize = 1_000;
-/// The same if no time bounds the revisions, so that each group may reach the limit.
+/// The limit on runs if revisions have no time bound. It is lower, since every group may reach it.
 const UNTIMED_RUNS_MAX: usize = 64;
 
-/// What each rule says of a window, in two bits a rule.
+/// The verdict of each rule on one window, in two bits per rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verdicts(u128);
 
 const _: () = assert!(RULES_MAX * 2 <= 128);
 
 impl Verdicts {
-    /// Nothing is known.
+    /// Every rule's verdict is `Unknown`.
     pub const UNKNOWN: Verdicts = Verdicts(u128::MAX);
 
-    /// Every rule says that there is no alert.
+    /// Every rule's verdict is `Over`, which means no alert.
     pub const OVER: Verdicts = Verdicts(0);
 
     pub fn set(&mut self, rule: usize, verdict: Verdict) {
@@ -40,13 +40,13 @@ impl Verdicts {
         self.0 = self.0 & !(3 << (2 * rule)) | bits << (2 * rule);
     }
 
-    /// The same, with [`Verdict::Over`] in place of each [`Verdict::Holds`].
+    /// A copy with each [`Verdict::Holds`] replaced by [`Verdict::Over`].
     pub fn without_holds(self) -> Verdicts {
         const HIGH_BITS: u128 = u128::MAX / 3 * 2;
         Verdicts(self.0 & !(HIGH_BITS & !(self.0 << 1)))
     }
 
-    /// Encoding: wide.
+    /// Encodes the verdicts as one wide (128-bit) integer.
     pub fn save(self, out: &mut Vec<u8>) {
         put_wide(out, self.0 as i128);
     }
@@ -67,31 +67,31 @@ impl Verdicts {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
-    /// Where the first window begins.
+    /// The start time of the first window.
     from_ms: i64,
     runs: VecDeque<Run>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Run {
-    /// The end of the last window. The first one begins where the run before ends.
+    /// The end of the run's last window. The run begins where the previous one ends.
     to_ms: i64,
     verdicts: Verdicts,
 }
 
 impl History {
-    /// Where the first window begins.
+    /// The start time of the first window.
     pub fn begin_ms(&self) -> i64 {
         self.from_ms
     }
 
-    /// Sets where an empty history begins.
+    /// Sets the start time of an empty history.
     pub fn begin_at(&mut self, from_ms: i64) {
         self.from_ms = from_ms;
     }
 
-    /// Adds all windows from the end of the last one to `to_ms`. If there are none yet, they begin
-    /// at `from_ms`.
+    /// Appends the windows from the end of the history up to `to_ms`. An empty history starts at
+    /// `from_ms`.
     pub fn push(&mut self, from_ms: i64, to_ms: i64, verdicts: Verdicts) {
         if self.runs.is_empty() {
             self.from_ms = from_ms;
@@ -102,7 +102,7 @@ impl History {
         }
     }
 
-    /// Adds windows that end where the first one begins.
+    /// Prepends the windows in `span`, which must end where the history begins.
     pub fn push_front(&mut self, span: Window, verdicts: Verdicts) {
         let first = self.runs.front();
         if first.is_none_or(|first| first.verdicts != verdicts) {
@@ -160,7 +160,8 @@ impl History {
         })
     }
 
-    /// Takes out the first such stretch, up to a time at which a window ends.
+    /// Removes and returns the oldest run, or its part before `to_ms`, which must be a window's
+    /// end.
     pub fn settle_next(&mut self, to_ms: i64) -> Option<(Window, Verdicts)> {
         let first = *self.runs.front()?;
         let span = Window::new(self.from_ms, first.to_ms.min(to_ms))?;
@@ -171,7 +172,7 @@ impl History {
         Some((span, first.verdicts))
     }
 
-    /// True if there are more stretches than are kept.
+    /// True if the history has more runs than its limit.
     pub fn is_too_long(&self, has_group_time: bool) -> bool {
         self.runs.len()
             > if has_group_time {

@@ -1,23 +1,22 @@
 //! Alert rules, evaluated on the results of an aggregation.
 //!
-//! A topic with `rules` is a derived topic like others. Its job reads the results of the job that
-//! makes its source topic, and keeps for each group and window the latest result. Once a window is
-//! over, merge passes it to the group's [`RuleEvaluator`], also if the group had no records in it.
-//! What the evaluator emits is the job's result: each change of an alert is a record.
+//! A topic with `rules` is an ordinary derived topic. Its job reads the results in its source
+//! topic, and keeps the latest result of each group and window. Once a window closes, merge passes
+//! it to the group's [`RuleEvaluator`], even if the group had no records in it. The evaluator's
+//! output is the job's result: one record for each state change of an alert.
 //!
 //! ```text
 //! results of orders-per-minute -> combine -> merge: RuleEvaluator -> shop-alerts
 //! ```
 //!
-//! An evaluator depends on the windows and results that it is given, and on the rules. So after a
-//! crash it emits the same records again, and merge's sequence numbers keep it from being written
-//! twice.
+//! An evaluator depends only on the rules and on the windows and results that it is given. So after
+//! a crash it emits the same records again, and merge's sequence numbers prevent duplicate writes.
 //!
 //! Rules over a table are evaluated on its current rows instead, by the job's clock (`table`). Rows
 //! that are `events` are evaluated one by one.
 //!
-//! A source that is no aggregation is read through its [view](Plan::is_series_view). If a group can
-//! have several rows in a window there, the "result" is a JSON array with the texts of them all.
+//! A source that is not an aggregation is read through its [view](Plan::is_series_view). If a group
+//! can have several rows in one window there, its result is a JSON array with the text of each row.
 
 mod annotation;
 pub mod backtest;
@@ -66,10 +65,10 @@ pub use table::RowAlerts;
 pub use timing::{BatchTimes, HELD_FOR_PRODUCERS, Target, Timing};
 pub use visibility::{Coverage, Visibility};
 
-/// For how many windows a silent group is evaluated, unless the declaration says for how long.
+/// The default `forget_after` covers at least this many windows without results.
 const FORGET_WINDOWS: i64 = 10;
 
-/// The rows of a table are not forgotten. Sums of this and a time do not overflow.
+/// The `forget_after` for tables, whose rows never expire. Adding it to a time cannot overflow.
 const NEVER_MS: i64 = i64::MAX / 4;
 
 /// The rules of an alert topic, compiled for the results that they are evaluated on.
@@ -79,25 +78,26 @@ pub struct Rules {
     pub columns: Columns,
     /// The windows that are evaluated: each holds at most one result of a group.
     pub windows: WindowAssigner,
-    /// How long after its last result a group is evaluated.
+    /// How long a group is still evaluated after its last result.
     pub forget_after_ms: i64,
     pub declares_expiry: bool,
     /// The time at which the rules were declared, if there were records before that.
     pub history_to_ms: Option<i64>,
-    /// Makes the results. Here without `having`, so that it has one for windows without records.
+    /// The source job's plan, without `having`, so that it also yields results for empty windows.
     source: Plan,
-    /// The aggregates of a window without records; `None` if there are no such windows.
+    /// The accumulators of an empty window. `None` if the source has no empty windows.
     empty: Option<Vec<Accumulator>>,
     /// See [`Rules::skipped`].
     pub skipped: BTreeMap<String, String>,
-    /// How far a first result can lie behind an earlier one of its partition. The watermark keeps
-    /// this distance from the records, or the result's window would count as empty until it comes.
+    /// How far a window's first result can lag behind a preceding result in its partition. The
+    /// watermark is delayed by this much, or the window would count as empty until its result
+    /// arrives.
     pub source_disorder_ms: i64,
     has_blind_alert: bool,
 }
 
 impl Rules {
-    /// Compiles the rules of a declaration. `source` is the plan of the job that makes the source
+    /// Compiles the rules of a declaration. `source` is the plan of the job that writes the source
     /// topic.
     pub fn compile(declaration: &Declaration, source: &Plan) -> Result<Rules, Vec<Diagnostic>> {
         Rules::compile_in(declaration, source, &Compilation::begin())
@@ -130,7 +130,7 @@ impl Rules {
         let ticks = WindowAssigner::tumbling(table::TICK_MS, 0).filter(|_| has_ticks);
         let windows = ticks.unwrap_or_else(|| source.window.steps());
         let length_ms = match silence {
-            // Sessions of a group end this far apart, or further.
+            // The minimum time between the ends of two sessions of a group.
             Silence::NoWindow => source.window.reach_ms(),
             _ => windows
                 .pane_at(0)
@@ -180,17 +180,19 @@ impl Rules {
         })
     }
 
-    /// True if an alert on silence goes on when its group expires at this time.
+    /// True if an alert on missing data keeps firing when its group expires at `time_ms`.
     fn keep_silence_at(&self, time_ms: i64) -> bool {
         !self.declares_expiry && Some(time_ms) > self.history_to_ms
     }
 
-    /// True if an anomaly rule names no season. Its state needs `metadata.version` 35.
+    /// True if an anomaly rule has no season, so uses `Extremes`, which needs
+    /// `metadata.version` 35.
     pub fn keep_extremes(&self) -> bool {
         self.iter().any(|it| it.model() == Some(&Model::Extremes))
     }
 
-    /// Gives such rules the weekly season that they have below that level.
+    /// Gives anomaly rules without a season the weekly one that they use below
+    /// `metadata.version` 35.
     pub fn replace_extremes(&mut self) {
         let window_ms = self.windows.step_ms(0).unwrap_or(1);
         let window_ms = match self.source.window.is_session() {
@@ -202,12 +204,13 @@ impl Rules {
         }
     }
 
-    /// The plan by which the rules read their source.
+    /// The plan of the source job, whose results the rules read.
     pub fn source(&self) -> &Plan {
         &self.source
     }
 
-    /// The declarations of the jobs before the source on which its key and time depend, by topic.
+    /// The declarations of the upstream jobs that determine the source's key and time, keyed by
+    /// topic.
     pub fn upstream_declarations(&self) -> BTreeMap<String, StoredJob> {
         let view = self.source.series.as_ref();
         view.map(|view| view.upstream.clone()).unwrap_or_default()
@@ -219,7 +222,7 @@ impl Rules {
         &self.skipped
     }
 
-    /// The `reason` for the alerts of an earlier rule that end when these rules take over.
+    /// The `reason` to record when these rules replace `earlier` and so end its alerts.
     fn end_reason(&self, earlier: &Rule) -> String {
         let mut titles = [&earlier.alert, &earlier.title].into_iter();
         match titles.any(|title| self.skipped.contains_key(title)) {
@@ -228,8 +231,9 @@ impl Rules {
         }
     }
 
-    /// The first whole window after a time, if a rule is to fire when that has no result although
-    /// there has never been one. This needs a source without groups: others cannot be guessed.
+    /// The first whole window after `after_ms`, if a rule must fire on missing data even though
+    /// there has never been a result. This needs an ungrouped source, since group keys cannot be
+    /// guessed.
     pub fn first_expected_window(&self, after_ms: i64) -> Option<Window> {
         let is_expected = self.source.group_by.is_empty()
             && self.empty.is_some()
@@ -259,7 +263,7 @@ impl Rules {
         slots.filter_map(name).map(str::to_owned).collect()
     }
 
-    /// True if each group is evaluated in its own time, and no result is late.
+    /// True if each group is evaluated by its own event time, so that no result is late.
     pub fn has_group_time(&self) -> bool {
         let source = &self.source;
         let has_steps = match source.has_irregular_rows() {
@@ -278,7 +282,7 @@ impl Rules {
         self.iter().any(|rule| rule.fires_early)
     }
 
-    /// True if each row is an event of its own.
+    /// True if the source's rows are independent events without a key.
     pub fn are_over_unkeyed_events(&self) -> bool {
         matches!(self.source.row_kind(), RowKind::Event { .. })
     }
@@ -288,8 +292,8 @@ impl Rules {
         self.are_over_table() || self.are_over_unkeyed_events()
     }
 
-    /// The [titles](rule_title) of the rules that cannot be evaluated on a result, which is JSON,
-    /// each with the cause.
+    /// The [title](rule_title) of each rule that fails to evaluate on `result`, a JSON object, with
+    /// the cause.
     pub fn failures(&self, result: &str) -> Vec<(&str, String)> {
         let Some(mut row) = self.columns.decode(result) else {
             return Vec::new();
@@ -300,7 +304,7 @@ impl Rules {
             .collect()
     }
 
-    /// The value of an expression over the rules' columns for a result in JSON.
+    /// Evaluates an expression over the rules' columns on `result`, a JSON object.
     pub fn evaluate(&self, expression: &Expression, result: &str) -> Option<Value<'static>> {
         let row = self.columns.decode(result)?;
         expression.evaluate(&row).ok().map(Value::into_owned)
@@ -313,7 +317,7 @@ impl Rules {
         }
     }
 
-    /// True if the results of both have the same groups and windows.
+    /// True if the sources of both rule sets have the same group columns and windows.
     pub fn has_shape_of(&self, other: &Rules) -> bool {
         let names = |rules: &Rules| {
             Vec::from_iter(
@@ -327,7 +331,7 @@ impl Rules {
         self.windows == other.windows && names(self) == names(other)
     }
 
-    /// True if both say the same of all results, although their texts for people may differ.
+    /// True if both rule sets evaluate every result in the same way. Their annotations may differ.
     fn evaluate_like(&self, other: &Rules) -> bool {
         let mut pairs = self.rules.iter().zip(&other.rules);
         self.windows == other.windows
@@ -336,7 +340,7 @@ impl Rules {
             && pairs.all(|(rule, other)| rule.evaluates_like(other))
     }
 
-    /// How long a result has an influence on the verdicts of later ones.
+    /// How long a result affects the verdicts on later results.
     pub fn memory_ms(&self) -> i64 {
         let of_rules = self.rules.iter().map(|rule| {
             let season_ms = rule.model().map_or(0, Model::memory_ms);
@@ -350,8 +354,8 @@ impl Rules {
     }
 
     /// Renders the annotations of a rule. If the group has no result, a summary or description
-    /// that lacks all its values gives the `reason` of the alert's end instead, or says that the
-    /// group has no data. The zeros that stand for an empty window are no result.
+    /// whose values are all missing is replaced by the `reason` for the alert's end, or by a "No
+    /// data" message. The zeros assumed for an empty window do not count as a result.
     fn annotations<'r>(
         &self,
         rule: &'r Rule,
@@ -390,14 +394,14 @@ impl Rules {
         }
     }
 
-    /// The result that stands for a window without records.
+    /// The JSON result that is assumed for a group's empty window.
     fn silent_result(&self, group: &[u8], window: Window) -> Option<String> {
         let empty = self.empty.as_ref()?;
         let result = self.source.result_value(group, window, 0, empty)?;
         String::from_utf8(result).ok()
     }
 
-    /// The window of the source's job that ends with a step.
+    /// The source job's window that ends at the same time as the evaluated window `step`.
     fn shown(&self, step: Window) -> Window {
         let shown = self.source.window.next_ending_after(step.end() - 1);
         shown.unwrap_or(step)
@@ -405,9 +409,9 @@ impl Rules {
 }
 
 fn default_forget_after_ms(rules: &[Rule], window_ms: i64) -> i64 {
-    // With a group, a rule forgets what is usual for it. A shop may be closed at weekends.
+    // An expired group loses its baseline, so allow for pauses such as a shop's weekend.
     let pauses = rules.iter().filter_map(Rule::model).map(Model::pause_ms);
-    // An alert on silence must get to fire.
+    // Keep the group for longer than `for`, so that an alert on missing data can fire.
     let waits = rules
         .iter()
         .map(|it| it.patience.for_ms.saturating_add(window_ms));
@@ -429,7 +433,7 @@ fn refuse_forget_after(table: &str, diagnostics: &mut Diagnostics<'_>) {
     }
 }
 
-/// Why no rules can be evaluated on a plan's results.
+/// Returns an error message if rules cannot be evaluated on the results of `source`.
 fn why_not(source: &Plan) -> Option<String> {
     let topic = &source.topic;
     if source.rules.is_some() {
@@ -452,7 +456,7 @@ fn why_not(source: &Plan) -> Option<String> {
     })
 }
 
-/// Finds the errors in rules that show without the source's declaration.
+/// Checks the rules for the errors that can be found without the source's declaration.
 pub fn check_alone(declaration: &Declaration) -> Result<(), Vec<Diagnostic>> {
     let mut diagnostics = Diagnostics {
         declaration,

@@ -25,41 +25,42 @@ pub struct EvalContext<'s> {
     pub rules: &'s Rules,
     pub group: &'s [u8],
     pub window: Window,
-    /// The result of the window, or the zeros that stand for it.
+    /// The window's result, or the zeros assumed for an empty window.
     pub json: Option<&'s str>,
     pub row: Option<&'s Row<'s>>,
-    /// If the group has several rows in the window: for each rule, the one that decides.
+    /// If the group has several rows in the window: the row that decided each rule's verdict.
     pub deciding: &'s [(&'s str, &'s Row<'s>)],
-    /// True if there is no result.
+    /// True if the group has no result in this window.
     pub is_silent: bool,
     /// True if some rule cannot be evaluated on the result.
     pub has_failure: bool,
-    /// What is usual at this time, by rule. Empty if no rule asks.
+    /// The forecast of each rule for this window. Empty if there is no anomaly rule.
     pub forecasts: &'s [Option<Forecast>],
 }
 
-/// A change to be written.
+/// An alert state change to write as a record.
 pub struct Transition {
     pub state: State,
     pub before: State,
-    /// Since when the alert is in question, and when it fired.
+    /// When the alert's condition first held, and when it fired.
     pub times: AlertState,
     pub reason: Option<String>,
 }
 
 impl<'s> EvalContext<'s> {
-    /// The result as this rule looks at it.
+    /// The row to evaluate `rule` on. `None` for an empty window, unless the rule has `no_data:
+    /// zero`.
     pub fn row(&self, rule: &Rule) -> Option<&'s Row<'s>> {
         self.row
             .filter(|_| !self.is_silent || rule.looks_at_silence())
     }
 
-    /// What is usual at this time for the value of a rule.
+    /// The forecast of an anomaly rule for this window.
     pub fn forecast(&self, rule: &Rule) -> Option<&'s Forecast> {
         self.forecasts.get(rule.position)?.as_ref()
     }
 
-    /// The numbers of the rule's band, if it has one, with their names.
+    /// The `usual`, `lower` and `upper` values of the rule's band, if it has one.
     fn band(&self, rule: &Rule) -> impl Iterator<Item = (&'static str, Value<'static>)> + use<> {
         let numbers = match self.forecast(rule) {
             Some(Forecast::Band(band)) => [band.usual, band.lower, band.upper].to_vec(),
@@ -115,7 +116,7 @@ impl<'s> EvalContext<'s> {
         let columns = columns.filter_map(|(name, value)| Some((name, shown(value?)?)));
         let band = named.flat_map(|_| self.band(rule));
         let band = band.filter_map(|(name, value)| Some((name, shown(&value)?)));
-        // Arrays, rows, and the columns that only the record knows.
+        // Add arrays, nested rows, and the fields of the JSON result that are not known columns.
         let others = members.iter().filter(|(_, value)| !value.is_null());
         let others = others.map(|(name, it)| (&**name, Shown::of_json(it, &|it| text(it.clone()))));
         let of_event = members
@@ -172,8 +173,8 @@ impl<'s> EvalContext<'s> {
         groups.chain(own).collect()
     }
 
-    /// The window of the source's job, as text. For a table, both are the time of the evaluation,
-    /// and for an event its own.
+    /// The start and end of the source job's window, as text. For a table, both are the evaluation
+    /// time; for an event, both are its timestamp.
     fn bounds(&self, rule: &Rule) -> (String, String) {
         if self.rules.are_over_table() || rule.is_of_events() {
             let time = timestamp_text(self.window.end() - i64::from(rule.is_of_events()));
@@ -224,14 +225,14 @@ impl<'s> EvalContext<'s> {
         parsed.unwrap_or_default()
     }
 
-    /// A column that is a list, as JSON.
+    /// The JSON text of the list column `name`.
     fn list(&self, name: &str) -> String {
         let members = self.members();
         (members.get(name)).map_or("null".to_string(), ToString::to_string)
     }
 }
 
-/// The text of a group's column. NULL has none here; see [`Change::read`].
+/// The label value of a group column. NULL is written as the empty string; see [`Change::read`].
 fn label_text(value: &Value<'_>) -> String {
     match value {
         Value::Null => String::new(),
@@ -240,7 +241,7 @@ fn label_text(value: &Value<'_>) -> String {
     }
 }
 
-/// A number that was estimated, with four digits that say something.
+/// Rounds an estimate to four significant digits.
 fn rounded(number: f64) -> Value<'static> {
     let text = format!("{number:.3e}");
     match Decimal::parse(&text) {
@@ -249,7 +250,7 @@ fn rounded(number: f64) -> Value<'static> {
     }
 }
 
-/// A length of time as people write it, such as `1day`.
+/// Formats a duration for display, such as `1day`.
 pub fn duration_text(milliseconds: i64) -> String {
     let duration = std::time::Duration::from_millis(milliseconds.max(0).unsigned_abs());
     humantime::format_duration(duration).to_string()

@@ -1,5 +1,5 @@
 //! Updates the values and annotations of an alert from a newer result. An alert's last record has
-//! the values with which its state changed, which may be an hour old.
+//! the values at its last state change, which may be an hour old.
 
 use serde_json::Value as Json;
 use streamgauge_common::value::Value;
@@ -11,15 +11,16 @@ use super::rule::Rule;
 use crate::template::Value as Shown;
 
 impl Rules {
-    /// Gives an alert the values of a result of its group, which is JSON.
+    /// Updates an alert's values and annotations from `result`, a JSON result of its group.
     pub fn refresh(&self, change: &mut Change, result: &str) {
         if let Some(rule) = self.rule_of(change) {
             self.refresh_by(rule, change, Some(result), true);
         }
     }
 
-    /// True if the alert's rule has a verdict on the window that ends at `end_ms`, should its group
-    /// be silent in it. Otherwise the group's last result is the newest there is to tell.
+    /// True if the alert's rule reaches a verdict on the window that ends at `end_ms` when the
+    /// group has no result in it. Otherwise the group's last result has the latest values to
+    /// report.
     pub fn evaluates_silence(&self, change: &Change, end_ms: i64) -> bool {
         let evaluates = |rule: &Rule| {
             let zeros = self.zeros(rule, change, end_ms);
@@ -29,7 +30,7 @@ impl Rules {
         self.empty.is_some() && self.rule_of(change).is_some_and(evaluates)
     }
 
-    /// Gives an alert the values of the window that ends at `end_ms`, in which its group is silent.
+    /// Updates an alert's values and annotations for the empty window that ends at `end_ms`.
     pub fn refresh_silent(&self, change: &mut Change, end_ms: i64) {
         if let Some(rule) = self.rule_of(change) {
             let zeros = self.zeros(rule, change, end_ms);
@@ -37,7 +38,7 @@ impl Rules {
         }
     }
 
-    /// The result that the rule assumes for a silent group.
+    /// The result that a `no_data: zero` rule assumes for the empty window that ends at `end_ms`.
     fn zeros(&self, rule: &Rule, change: &Change, end_ms: i64) -> Option<String> {
         let mut group = Vec::new();
         for column in &self.source.group_by {
@@ -50,7 +51,7 @@ impl Rules {
         self.silent_result(&group, window.filter(|_| rule.looks_at_silence())?)
     }
 
-    /// `None` if the rule has changed since the record was written.
+    /// The rule that raised this alert. `None` if it has changed since the record was written.
     fn rule_of(&self, change: &Change) -> Option<&Rule> {
         let mut rules = self.rules.iter();
         rules.find(|rule| rule.raises(&change.alert, &change.labels) && rule.text == change.expr)
@@ -61,7 +62,7 @@ impl Rules {
         let value = rule.value(row.as_ref()).to_json();
         change.value = serde_json::from_str(&value).unwrap_or_default();
         match result.and_then(|result| serde_json::from_str::<Json>(result).ok()) {
-            // An anomaly's band is no column of the result, and stays as it was.
+            // Update only result columns. An anomaly rule's band is not one, and is left unchanged.
             Some(mut columns) => {
                 for name in self.columns.value_names() {
                     let value = columns.get_mut(name).map(Json::take);

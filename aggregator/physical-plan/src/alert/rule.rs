@@ -1,4 +1,4 @@
-//! A compiled rule: what it says of a result, and how its alerts are written.
+//! A compiled alert rule: how it evaluates a result, and how its alerts are written.
 
 use std::collections::BTreeMap;
 
@@ -26,41 +26,42 @@ pub struct Rule {
     pub alert: String,
     /// See [`rule_title`].
     pub title: String,
-    /// Among the rules of the topic.
+    /// The rule's index among the rules of its topic.
     pub position: usize,
     /// The condition as it was written.
     pub text: String,
     condition: Condition,
-    /// What `$value` stands for.
+    /// The expression that computes `$value`.
     value: Expression,
     no_data: NoData,
     /// True if the rule declares that a NULL condition counts as false.
     is_null_false: bool,
-    /// True if each row that meets the condition is an event, and no alert has a state.
+    /// True if each row that meets the condition is an event, so the rule keeps no alert state.
     is_of_events: bool,
-    /// True if the source has early results, and no further record makes the condition false.
+    /// True if the source emits early results, and further records cannot make the condition false.
     pub fires_early: bool,
-    /// True if only a row changes the state of an alert.
+    /// True if an alert changes state only when a row arrives, never for missing data.
     waits_for_rows: bool,
     pub patience: Patience,
     /// The receivers of its alerts.
     pub notify: Vec<String>,
     pub labels: Vec<(String, String)>,
     pub annotations: Vec<(String, Template)>,
-    /// True if the rule may say different things of two windows that both have no records.
+    /// True if the verdict depends on the window's time, so can differ between empty windows.
     pub reads_window: bool,
-    /// The columns that it reads, and that a window with records should have a value in.
+    /// The slots of the columns that the rule reads and expects a value in, if a window has
+    /// records.
     pub expected_slots: Vec<usize>,
 }
 
-/// What an alert is about.
+/// The condition under which a rule's alert fires.
 #[derive(Debug, Clone)]
 enum Condition {
     Threshold {
         holds: Expression,
         recovery: Option<Expression>,
     },
-    /// The value is not usual for its time.
+    /// The value lies outside the band forecast for its time.
     Anomaly {
         model: Model,
         direction: Direction,
@@ -103,21 +104,21 @@ impl Condition {
     }
 }
 
-/// Beyond this value, an alert fires.
+/// The threshold beyond which an alert fires.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Limit {
-    /// True if the alert is about values above the limit.
+    /// True if the alert fires for values above the threshold, false for values below it.
     pub is_above: bool,
     pub value: f64,
 }
 
-/// The names of a band's numbers among the values of an alert.
+/// The names under which an anomaly rule's band appears in an alert's `values`.
 pub(super) const BAND: [&str; 3] = ["usual", "lower", "upper"];
 
 /// The fields that are conditions.
 const CONDITIONS: [&str; 2] = ["expr", "recover"];
 
-/// What a condition may have in it if it was written for Prometheus.
+/// Substrings that suggest that a condition was written in PromQL.
 const PROMQL_SIGNS: [&str; 7] = ["{", "[", "absent(", " unless ", " by (", " by(", " offset "];
 
 /// Collects the errors in a declaration's rules.
@@ -144,7 +145,7 @@ impl Diagnostics<'_> {
     }
 }
 
-/// What a rule is about, compiled.
+/// The compiled condition of a rule, with its text and its `$value` expression.
 struct About {
     text: String,
     value: Expression,
@@ -152,20 +153,20 @@ struct About {
     reads_window: bool,
 }
 
-/// What it means if a group has no result.
+/// What a missing result for a group means, which depends on the kind of source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Silence {
     /// There were no records.
     NoRecords,
-    /// There were none, or `having` has left out the result.
+    /// There were no records, or `having` filtered out the result.
     Unknown,
     /// There was no session.
     NoWindow,
     /// The row of a table has not changed.
     Unchanged,
-    /// Rows come at any time, so none is missing.
+    /// Rows have no regular times, so none can count as missing.
     BetweenRows,
-    /// A window may have several rows, so a late row cannot tell whether the window was empty.
+    /// A window may have several rows, so a late row does not show whether the window was empty.
     NoRows,
 }
 
@@ -176,7 +177,7 @@ type Check = fn(&Expression) -> Result<(), CompileError>;
 const SENSITIVITY: f64 = 3.0;
 
 impl Rule {
-    /// The conditions, and the value that the rule is about.
+    /// The rule's conditions, followed by its `$value` expression.
     pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
         let conditions = match &self.condition {
             Condition::Threshold { holds, recovery } => [Some(holds), recovery.as_ref()],
@@ -276,7 +277,7 @@ impl Rule {
                         direction,
                         sensitivity: anomaly.sensitivity.unwrap_or(SENSITIVITY),
                     },
-                    // What is usual depends on the time.
+                    // The forecast depends on the window's time.
                     reads_window: true,
                 })
             }
@@ -333,7 +334,7 @@ impl Rule {
                           for the next session";
             diagnostics.add(declared, "for", &declared.alert, CompileError::new(reason));
         }
-        // Otherwise the alert of a session would be over before anybody is told of it.
+        // Keep a session's alert firing by default, or it would resolve before it is notified.
         let keep_firing_for_ms = match declared.keep_firing_for_ms {
             0 if is_of_sessions => window_ms,
             declared_ms => declared_ms,
@@ -373,7 +374,7 @@ impl Rule {
         }
         let about = about?;
         let expected_slots = match (&about.condition, declared.no_data) {
-            // These settings say what a missing value means.
+            // With `no_data: ok` or `firing`, a missing value has a defined meaning.
             (_, Some(NoData::Ok | NoData::Firing)) => Vec::new(),
             _ if is_of_events => Vec::new(),
             (Condition::Threshold { holds, .. }, _) => holds.slots(),
@@ -411,7 +412,7 @@ impl Rule {
         })
     }
 
-    /// The column of the results that the rule is about. `None` if it is about a calculation.
+    /// The result column that the rule tests. `None` if it tests a computed value.
     pub fn column(&self) -> Option<&str> {
         match &self.condition {
             Condition::Threshold { holds, .. } => match holds.limit() {
@@ -422,7 +423,7 @@ impl Rule {
         }
     }
 
-    /// `None` if the condition is not a column on one side of a number.
+    /// The rule's threshold. `None` unless the condition compares a column with a number.
     pub fn limit(&self) -> Option<Limit> {
         match &self.condition {
             Condition::Threshold { holds, .. } => {
@@ -433,7 +434,7 @@ impl Rule {
         }
     }
 
-    /// The number with which the condition, or a part of it, compares a column by size.
+    /// The threshold that the condition, or a part of it, sets for `column` with an inequality.
     pub fn limit_on(&self, column: &str) -> Option<Limit> {
         let Condition::Threshold { holds, .. } = &self.condition else {
             return None;
@@ -442,7 +443,7 @@ impl Rule {
         Some(Limit { is_above, value })
     }
 
-    /// True if the rule is about values that are not usual.
+    /// True for an anomaly rule.
     pub fn needs_forecast(&self) -> bool {
         matches!(self.condition, Condition::Anomaly { .. })
     }
@@ -456,7 +457,7 @@ impl Rule {
             && self.patience == other.patience
     }
 
-    /// For how long a rule about what is usual only learns. 0 for others.
+    /// The learning period of an anomaly rule, during which it cannot fire. 0 for other rules.
     pub fn learning_ms(&self) -> i64 {
         self.model().map_or(0, Model::learning_ms)
     }
@@ -465,19 +466,20 @@ impl Rule {
         self.is_of_events
     }
 
-    /// True if receivers take the alerts of both rules for the same ones.
+    /// True if both rules have the same name and labels, so receivers treat their alerts as the
+    /// same.
     pub(super) fn is_same_alert(&self, other: &Rule) -> bool {
         self.alert == other.alert && self.labels == other.labels
     }
 
-    /// True if an alert with this name and these labels is one of this rule's. Rules of one name
-    /// differ in a label.
+    /// True if an alert with this name and these labels belongs to this rule. Rules that share a
+    /// name differ in a label.
     pub fn raises(&self, alert: &str, labels: &BTreeMap<String, String>) -> bool {
         let mut own = self.labels.iter();
         self.alert == alert && own.all(|(name, text)| labels.get(name) == Some(&label(text)))
     }
 
-    /// True if the rule looks at the zeros that stand for a window without records.
+    /// True if the rule evaluates an empty window as a result of zeros (`no_data: zero`).
     pub(super) fn looks_at_silence(&self) -> bool {
         self.no_data == NoData::Zero
     }
@@ -486,8 +488,8 @@ impl Rule {
         self.no_data == NoData::Firing
     }
 
-    /// What the rule says of a group's result in a window. Without records there is none, unless
-    /// the rule looks at zeros instead.
+    /// The rule's verdict on a group's result in a window. `result` is `None` for an empty window,
+    /// unless the rule has `no_data: zero`.
     pub fn evaluate(&self, result: Option<&Row<'_>>, forecast: Option<&Forecast>) -> Verdict {
         match self.is_of_events {
             true => Verdict::Over,
@@ -495,8 +497,8 @@ impl Rule {
         }
     }
 
-    /// The verdict for an alert in this phase. One that is pending needs evidence to go on, as one
-    /// that fires needs evidence to end.
+    /// Adjusts a verdict to the alert's phase. An unknown verdict keeps an alert firing, but ends a
+    /// pending one, unless the rule has `no_data: keep` or waits for rows.
     pub(super) fn verdict_in(&self, phase: Phase, verdict: Verdict) -> Verdict {
         let waits = self.no_data == NoData::Keep || self.waits_for_rows;
         match (phase, verdict) {
@@ -505,7 +507,7 @@ impl Rule {
         }
     }
 
-    /// Like [`Rule::evaluate`], also for a rule on events.
+    /// Like [`Rule::evaluate`], but also evaluates a rule on events.
     pub(super) fn verdict(&self, result: Option<&Row<'_>>, forecast: Option<&Forecast>) -> Verdict {
         let Some(row) = result else {
             return match self.waits_for_rows {
@@ -527,14 +529,14 @@ impl Rule {
         };
         match holds {
             Some(true) => Verdict::Holds,
-            // A threshold that cannot be compared with anything would keep the alert up for ever.
+            // Require `recover` to be false, not NULL, or the alert could keep firing for ever.
             Some(false) if self.has_recovered(row) == Some(false) => Verdict::Between,
             Some(false) => Verdict::Over,
             None => self.without_data(Some(row)),
         }
     }
 
-    /// True if an event neither meets the condition, nor makes it fail.
+    /// True if an event does not meet the condition, and causes no evaluation error.
     pub(super) fn passes_over(&self, row: &mut Row<'_>) -> bool {
         match &self.condition {
             Condition::Threshold {
@@ -553,7 +555,7 @@ impl Rule {
         }
     }
 
-    /// Says why the rule has no verdict on a result, if that is an error and not a NULL in it.
+    /// The error message if evaluating the rule on `row` fails. A NULL outcome is not a failure.
     pub(super) fn failure(&self, row: &mut Row<'_>) -> Option<String> {
         let undecided = match &self.condition {
             Condition::Threshold { holds, recovery } => {
@@ -578,7 +580,7 @@ impl Rule {
         ))
     }
 
-    /// How an anomaly rule learns what is usual.
+    /// The baseline model of an anomaly rule. `None` for a threshold rule.
     pub(super) fn model(&self) -> Option<&Model> {
         match &self.condition {
             Condition::Threshold { .. } => None,
@@ -586,7 +588,7 @@ impl Rule {
         }
     }
 
-    /// Scales the width of an anomaly rule's band.
+    /// The factor that scales the width of an anomaly rule's band.
     pub fn sensitivity(&self) -> f64 {
         match &self.condition {
             Condition::Threshold { .. } => SENSITIVITY,
@@ -603,7 +605,7 @@ impl Rule {
         }
     }
 
-    /// The value that the rule is about, if it is a number.
+    /// The rule's `$value` for a result, if it is a number.
     pub fn number(&self, result: Option<&Row<'_>>) -> Option<f64> {
         self.value(result).to_number()?.to_f64()
     }
@@ -619,7 +621,7 @@ impl Rule {
         }
     }
 
-    /// The truth of `recover`, if the rule has it.
+    /// Evaluates the `recover` condition. `None` if the rule has none, or its outcome is unknown.
     fn has_recovered(&self, row: &Row<'_>) -> Option<bool> {
         match &self.condition {
             Condition::Threshold { recovery, .. } => truth(recovery.as_ref()?, row),
@@ -627,7 +629,7 @@ impl Rule {
         }
     }
 
-    /// The value that the rule is about.
+    /// Evaluates the rule's `$value` on a result. NULL if there is no result, or on an error.
     pub fn value(&self, result: Option<&Row<'_>>) -> Value<'static> {
         let value = result.and_then(|row| self.value.evaluate(row).ok().map(Value::into_owned));
         value.unwrap_or(Value::Null)
@@ -647,7 +649,7 @@ pub fn rule_title(declaration: &Declaration, rule: &DeclaredRule) -> String {
     format!("{name}{{{}}}", Vec::from_iter(labels).join(","))
 }
 
-/// The first field of a rule that needs the state of an alert from one row to the next.
+/// The name of the rule's first field that requires alert state to be kept between rows.
 fn field_with_state(rule: &DeclaredRule) -> Option<&'static str> {
     let fields = [
         ("anomaly", rule.anomaly.is_some()),
@@ -658,7 +660,7 @@ fn field_with_state(rule: &DeclaredRule) -> Option<&'static str> {
     (fields.into_iter()).find_map(|(field, is_set)| is_set.then_some(field))
 }
 
-/// How a column changes as further records reach its window.
+/// The direction in which a column's value can move as its window receives more records, if known.
 fn trend(source: &Plan, columns: &Columns, slot: usize) -> Option<Trend> {
     use AggregateFunction::{ApproxCountDistinct, Count, CountDistinct, Increase, Max, Min, Sum};
     let Some(at) = slot.checked_sub(columns.first_value()) else {
@@ -674,7 +676,7 @@ fn trend(source: &Plan, columns: &Columns, slot: usize) -> Option<Trend> {
     }
 }
 
-/// Says if a second threshold lies on the wrong side of the first one.
+/// Returns an error message if the `recover` threshold lies on the wrong side of the firing one.
 fn why_not_recovery(holds: &Expression, recovery: &Expression) -> Option<String> {
     let (column, is_above, limit) = holds.limit()?;
     let (recovering, recovers_above, recovers_at) = recovery.limit()?;
@@ -691,7 +693,7 @@ fn why_not_recovery(holds: &Expression, recovery: &Expression) -> Option<String>
     ))
 }
 
-/// A truth value: `None` is SQL's UNKNOWN.
+/// Evaluates a condition on a row. `None` is SQL's UNKNOWN.
 fn truth(condition: &Expression, row: &Row<'_>) -> Option<bool> {
     match condition.evaluate(row) {
         Ok(Value::Bool(truth)) => Some(truth),
@@ -699,7 +701,7 @@ fn truth(condition: &Expression, row: &Row<'_>) -> Option<bool> {
     }
 }
 
-/// Compiles the texts for people.
+/// Compiles the annotation templates of a rule.
 pub(super) fn annotations(
     declared: &DeclaredRule,
     names: Names<'_>,

@@ -1,17 +1,16 @@
-//! Learns the usual values of a group, by the time of the week or of another season.
+//! Learns a group's baseline by the time of the week, or of another season.
 //!
-//! A season is cut into slots; a week has one for each hour. Of each slot, the baseline keeps the
-//! medians of the last seasons and how much the values scatter. What is usual at a time is the
-//! median over its slot and the neighbours, in all of these seasons, and lies on a line between the
-//! slots. So neither a single bad hour nor a single bad week teaches anything wrong.
+//! A season is divided into slots; a week has one for each hour. For each slot, the baseline keeps
+//! the medians of the last seasons and the variability of the values. The forecast is the median
+//! over a slot and its neighbours in all these seasons, interpolated linearly between slots. So a
+//! single abnormal hour or week does not distort it.
 //!
-//! Two more things are learned from the slots that have passed: the *level*, by which the last day
-//! differs from what its hours had been in earlier seasons, and the *spread*, by which slots differ
-//! from each other beyond that. A series that grows stays within its band, and one that has changed
-//! for good is usual again after half a day.
+//! Two more values are learned from past slots: the *level*, by which the last day differs from the
+//! same hours in earlier seasons, and the *spread*, the remaining variation between slots. So a
+//! growing series stays within its band, and a permanent change becomes normal after half a day.
 //!
-//! For series without negative numbers, the band is symmetrical between square roots: counts and
-//! sums scatter more upwards than downwards. A slot in which nothing is usual has no band.
+//! For a series without negative values, the band is symmetric on a square-root scale, since counts
+//! and sums vary more upwards than downwards. A slot whose forecast is zero has no band.
 //!
 //! Numbers are kept in 16 bits. A group takes some 2 KB.
 
@@ -20,19 +19,19 @@ use streamgauge_common::codec::{CodecError, Reader, put_bool, put_signed, put_un
 
 use super::baseline::{Band, Forecast};
 
-/// A week has a slot for each hour.
+/// The maximum number of slots in a season: one for each hour of a week.
 const SLOTS_MAX: i64 = 168;
 const SLOTS_MIN: i64 = 4;
 /// How many seasons are remembered.
 const SEASONS: usize = 4;
-/// How many windows of a slot are looked at, at most.
+/// The maximum number of windows that are sampled in a slot.
 const SAMPLES_MAX: i64 = 32;
 const DAY_MS: i64 = 86_400_000;
-/// The level follows the slots of about a day, but at least so many.
+/// The level is the median over about a day of slots, but at least this many.
 const LEVEL_SLOTS_MIN: usize = 6;
-/// The band is at least this part of the usual value wide, upwards and downwards.
+/// The minimum width of the band on each side, as a fraction of the forecast value.
 const WIDTH_MIN: f64 = 0.2;
-/// The spread follows about this many slots.
+/// The spread is a moving average over about this many slots.
 const SPREAD_SLOTS: f64 = 128.0;
 
 /// How a season is cut into slots.
@@ -40,14 +39,14 @@ const SPREAD_SLOTS: f64 = 128.0;
 pub(super) struct Season {
     length_ms: i64,
     slots: i64,
-    /// Every so many windows, one is looked at.
+    /// The sampling interval: one in every `stride` windows is sampled.
     stride: u32,
     level_slots: usize,
 }
 
 impl Season {
-    /// `window_ms` is the time from the end of one window to that of the next. `None` if there are
-    /// too few windows in a season.
+    /// Divides a season into slots. `window_ms` is the time between the ends of consecutive
+    /// windows. Returns `None` if the season has too few windows.
     pub fn new(length_ms: i64, window_ms: i64) -> Option<Season> {
         let slots = (length_ms / window_ms.max(1)).min(SLOTS_MAX);
         if slots < SLOTS_MIN {
@@ -69,7 +68,7 @@ impl Season {
         self.length_ms
     }
 
-    /// How long a value has an influence on what is usual.
+    /// How long a value affects the forecast.
     pub fn memory_ms(&self) -> i64 {
         self.length_ms.saturating_mul(SEASONS as i64 + 1)
     }
@@ -78,8 +77,8 @@ impl Season {
         (self.length_ms / self.slots).max(1)
     }
 
-    /// How long a series must be known before it has a band: a season, and half of the time that
-    /// the level takes.
+    /// The learning period before a series has a band: one season, plus half of the period over
+    /// which the level is computed.
     pub fn learning_ms(&self) -> i64 {
         let level_ms = self.slot_ms() * self.level_slots as i64;
         self.length_ms.saturating_add(level_ms / 2)
@@ -88,18 +87,18 @@ impl Season {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Seasonal {
-    /// Where the first window began.
+    /// The start time of the first window learned.
     begun_ms: Option<i64>,
     slots: Vec<Slot>,
-    /// Once there was a negative number, levels are added and no longer multiplied.
+    /// True once a value was negative. The level is then an offset instead of a factor.
     is_signed: bool,
-    /// Once there was a fraction, the values are no counts.
+    /// True once a value had a fraction, which shows that the values are not counts.
     has_fractions: bool,
     /// The levels of the last slots.
     levels: Vec<Short>,
     level: f32,
     spread: f32,
-    /// How many slots the spread has followed.
+    /// The number of slots that have contributed to `spread`.
     spread_slots: u32,
     now: Now,
 }
@@ -114,16 +113,16 @@ struct Slot {
 /// The slot that has not ended yet.
 #[derive(Debug, Clone, Default)]
 struct Now {
-    /// Counted from 1970.
+    /// The slot's number, counted from the Unix epoch.
     number: i64,
     windows: u32,
     last: Option<f32>,
     values: Vec<f32>,
-    /// How much the values differ from those of the windows before.
+    /// The absolute difference between each sampled value and the previous window's value.
     steps: Vec<f32>,
 }
 
-/// The upper half of an `f32`, which has two to three digits. NaN stands for nothing.
+/// The upper 16 bits of an `f32`, with two to three significant digits. NaN means no value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Short(u16);
 
@@ -153,7 +152,7 @@ fn float(reader: &mut Reader<'_>) -> Result<f32, CodecError> {
     Ok(f32::from_le_bytes(bytes))
 }
 
-/// The median; `None` of nothing. Changes the order of the numbers.
+/// Sorts `numbers` and returns their median, or `None` if there are none.
 fn median(numbers: &mut [f64]) -> Option<f64> {
     numbers.sort_unstable_by(f64::total_cmp);
     let last = numbers.len().checked_sub(1)?;
@@ -161,7 +160,7 @@ fn median(numbers: &mut [f64]) -> Option<f64> {
 }
 
 impl Seasonal {
-    /// The usual value in a window, with a band of `sensitivity` deviations to each side.
+    /// The forecast for a window, with a band of `sensitivity` standard deviations on each side.
     pub fn forecast(&self, season: &Season, window: Window, sensitivity: f64) -> Forecast {
         let learning_ms = season.learning_ms();
         let Some(begun_ms) = self.begun_ms else {
@@ -181,7 +180,7 @@ impl Seasonal {
         }
     }
 
-    /// The bands in all slots of the season that ends with the last window, each with its start.
+    /// The start time and the band of each slot in the season that ends with the last window.
     pub fn last_bands(&self, season: &Season) -> impl Iterator<Item = (i64, Band)> {
         let slots = self.now.number.saturating_sub(season.slots - 1)..=self.now.number;
         let starts = slots.map(|slot| slot.saturating_mul(season.slot_ms()));
@@ -197,7 +196,7 @@ impl Seasonal {
         };
         let scatter = match self.is_signed || self.has_fractions {
             true => self.scatter(season, at_ms),
-            // Counts scatter by as much even if nothing has an influence on them.
+            // Counts vary by at least their square root through random (Poisson) noise alone.
             false => self.scatter(season, at_ms).max(usual.max(0.0).sqrt()),
         };
         let spread = match self.is_signed {
@@ -223,10 +222,11 @@ impl Seasonal {
         })
     }
 
-    /// The usual value at this time in earlier seasons. `None` if there were none.
+    /// The typical value at this time in earlier seasons, before applying the level. `None` if
+    /// unknown.
     fn before(&self, season: &Season, at_ms: i64) -> Option<f64> {
         let slot_ms = season.slot_ms();
-        // The median of a slot stands for its middle.
+        // Interpolate between two slots, taking each median as the value at its slot's middle.
         let from_middle_ms = at_ms.saturating_sub(slot_ms / 2);
         let slot = from_middle_ms.div_euclid(slot_ms);
         let part = from_middle_ms.rem_euclid(slot_ms) as f64 / slot_ms as f64;
@@ -245,8 +245,9 @@ impl Seasonal {
         })
     }
 
-    /// Each slot has the same weight, also one that has seen a season more than its neighbours.
-    /// Otherwise the last hour of a shop's day would outweigh the first two of its night.
+    /// The median over a slot and its two neighbours. Each has equal weight, even if it has data
+    /// for one more season. Otherwise the last hour of a shop's day would outweigh the first two of
+    /// its night.
     fn median_around(&self, season: &Season, slot: i64) -> Option<f64> {
         let known = |slot: &Slot| slot.medians.into_iter().filter_map(Short::get);
         let counts = self.around(season, slot).map(|slot| known(slot).count());
@@ -305,7 +306,7 @@ impl Seasonal {
         now.windows += 1;
     }
 
-    /// Approximate memory.
+    /// The approximate memory usage, in bytes.
     pub fn bytes(&self) -> usize {
         let now = (self.now.values.capacity() + self.now.steps.capacity()) * size_of::<f32>();
         size_of::<Seasonal>()
@@ -322,7 +323,7 @@ impl Seasonal {
     ///     values: count, each f32, steps: count, each f32
     /// ```
     ///
-    /// Numbers of a fixed length are little-endian.
+    /// Fixed-width numbers are little-endian.
     pub fn save(&self, out: &mut Vec<u8>) {
         put_bool(out, self.begun_ms.is_some());
         if let Some(begun_ms) = self.begun_ms {
@@ -416,7 +417,7 @@ impl Seasonal {
         let at_ms = number.saturating_mul(season.slot_ms()) + season.slot_ms() / 2;
         if let Some(before) = self.before(season, at_ms) {
             self.learn_level(season, before, found);
-            // An unusual value counts as the edge of the band, so that it hardly moves the band.
+            // Clamp an outlier to the edge of the band, so that it hardly moves the band.
             if let Some(band) = self.band(season, at_ms, 3.0) {
                 found = found.clamp(band.lower, band.upper);
             }
@@ -433,7 +434,8 @@ impl Seasonal {
         }
     }
 
-    /// Compares a slot with what was usual before.
+    /// Updates the level and the spread from a slot's median, `found`, and its past value,
+    /// `before`.
     fn learn_level(&mut self, season: &Season, before: f64, found: f64) {
         let level = match self.is_signed {
             true => found - before,
@@ -456,7 +458,7 @@ impl Seasonal {
             true => (level - f64::from(self.level)).abs(),
             false => (level / f64::from(self.level) - 1.0).abs(),
         };
-        // The mean deviation is 0.8 of the standard deviation. One slot far off counts little.
+        // Scale by 1.2533, as the mean deviation is 0.8 standard deviations, and cap outliers.
         let most = match self.is_signed || self.spread_slots == 0 {
             true => off.max(3.0 * spread),
             false => 3.0 * spread + 0.1,
@@ -468,11 +470,11 @@ impl Seasonal {
     }
 }
 
-/// The standard deviation of values, from the steps between them. So it does not matter if the
-/// values rise or fall meanwhile.
+/// Estimates the standard deviation of values from their successive differences, so that a trend
+/// does not distort it.
 fn scatter_of(steps: &mut [f64]) -> Option<f64> {
     let of_median = median(steps)? * 1.048;
-    // Counts often do not change from one window to the next, but sometimes do by much.
+    // Also use the 90th percentile: counts are often unchanged, but sometimes jump.
     let high = steps.get(steps.len() * 9 / 10).copied().unwrap_or(0.0) / 2.326;
     Some(of_median.max(high))
 }

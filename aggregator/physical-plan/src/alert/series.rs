@@ -1,5 +1,5 @@
-//! Tests what is found in made-up series, with anomalies planted in them, and how many alerts are
-//! false, if a rule names their season.
+//! Measures the detection rate and the false alerts of seasonal rules, on synthetic series with
+//! injected anomalies.
 
 #[allow(dead_code)]
 #[path = "../../../../protocol/fuzz/src/random.rs"]
@@ -20,7 +20,7 @@ const WEEK_MS: i64 = 7 * DAY_MS;
 const WINDOW_MS: i64 = 5 * MINUTE_MS;
 
 impl Random {
-    /// From 0 to 1.
+    /// A uniform random number from 0 to 1.
     fn share(&mut self) -> f64 {
         (self.number() >> 11) as f64 / (1u64 << 53) as f64
     }
@@ -30,7 +30,7 @@ impl Random {
         radius * (TAU * self.share()).cos()
     }
 
-    /// How many events there are if so many are usual.
+    /// A Poisson-distributed count with the mean `usual`.
     fn count(&mut self, usual: f64) -> f64 {
         if usual > 50.0 {
             return (usual + usual.sqrt() * self.normal()).round().max(0.0);
@@ -49,7 +49,7 @@ fn daily(time_ms: i64) -> f64 {
     0.55 + 0.45 * (TAU * (time_ms as f64 / DAY_MS as f64 - 0.3)).sin()
 }
 
-/// The same, with weekends that are quieter.
+/// Like `daily`, with lower values at weekends.
 fn weekly(time_ms: i64) -> f64 {
     let is_weekend = time_ms.div_euclid(DAY_MS) % 7 >= 5;
     daily(time_ms) * if is_weekend { 0.6 } else { 1.0 }
@@ -57,14 +57,14 @@ fn weekly(time_ms: i64) -> f64 {
 
 struct Series {
     name: &'static str,
-    /// What is usual at a time.
+    /// The expected value at a time.
     usual: fn(i64) -> f64,
-    /// A value, given what is usual.
+    /// Draws a random value around the expected one.
     value: fn(&mut Random, f64) -> f64,
     season_ms: i64,
 }
 
-/// Half as much again, on two days a month.
+/// A factor of 1.5 on two days a month, and 1 otherwise.
 fn promotion(time_ms: i64) -> f64 {
     let day = time_ms.div_euclid(DAY_MS) % 30;
     if matches!(day, 9 | 24) { 1.5 } else { 1.0 }
@@ -116,7 +116,7 @@ fn series() -> [Series; 9] {
     ]
 }
 
-/// How something goes wrong.
+/// The kinds of anomaly that the tests inject.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Anomaly {
     Stopped,
@@ -134,7 +134,7 @@ const ANOMALIES: [Anomaly; 4] = [
 ];
 
 impl Anomaly {
-    /// From half an hour to four hours, if it is sudden.
+    /// The anomaly's duration: eight hours for a drift, otherwise from half an hour to four hours.
     fn length_ms(self, random: &mut Random) -> i64 {
         match self {
             Anomaly::Drifted => 8 * HOUR_MS,
@@ -142,7 +142,7 @@ impl Anomaly {
         }
     }
 
-    /// What becomes of the usual value, so long after the beginning.
+    /// The factor on the expected value, `since_ms` after the anomaly began.
     fn factor(self, since_ms: i64) -> f64 {
         match self {
             Anomaly::Stopped => 0.0,
@@ -158,7 +158,7 @@ impl Anomaly {
 
 #[derive(Default)]
 struct Score {
-    /// How many anomalies there were and how many were found, by kind.
+    /// The numbers of injected and of detected anomalies, for each kind.
     planted: [(u32, u32); 4],
     false_alerts: u32,
     days: f64,
@@ -171,7 +171,7 @@ impl Score {
         f64::from(found) / f64::from(planted.max(1))
     }
 
-    /// The share of alerts that were right.
+    /// The fraction of alerts that were true positives.
     fn precision(&self) -> f64 {
         let found: u32 = self.planted.iter().map(|(_, found)| found).sum();
         f64::from(found) / f64::from((found + self.false_alerts).max(1))
@@ -182,7 +182,7 @@ impl Score {
     }
 }
 
-/// Plants an anomaly every one or two days. An alert needs two windows in a row.
+/// Scores detection with an anomaly every one or two days. An alert needs two consecutive windows.
 fn score(series: &Series, sensitivity: f64, seeds: std::ops::Range<u64>) -> Score {
     let mut total = Score::default();
     for seed in seeds {
@@ -196,7 +196,7 @@ fn add_score(series: &Series, sensitivity: f64, seed: u64, score: &mut Score) {
     let season = Season::new(series.season_ms, WINDOW_MS).unwrap();
     let mut baseline = Seasonal::default();
     let (mut drift, mut unusual_for, mut last_false_ms) = (0.0, 0, i64::MIN / 2);
-    // The first one comes after two weeks.
+    // Inject the first anomaly only after two weeks.
     let mut planted = (0, 2 * WEEK_MS, Anomaly::Stopped);
     let mut is_found = true;
     for number in 0..6 * WEEK_MS / WINDOW_MS {

@@ -9,8 +9,9 @@ use super::history::Verdicts;
 use super::record::EvalContext;
 use super::state::Verdict;
 
-/// Like [`super::evaluator::look`]. `rows` is a JSON array with the text of each row. If one of
-/// them cannot be read, it may be the alarming one, so only a condition that holds is known.
+/// Like [`super::evaluator::look`], for several rows. `rows` is a JSON array with the text of each.
+/// If a row is unreadable, it may be the alarming one, so every verdict but `Holds` becomes
+/// `Unknown`.
 pub(super) fn look<T>(
     rules: &Rules,
     group: &[u8],
@@ -48,14 +49,14 @@ pub(super) fn look<T>(
     then(&context, verdicts)
 }
 
-/// The verdicts on a window after a late row has joined those that were evaluated before.
+/// Merges a late row's verdicts with the window's earlier ones, keeping the more urgent.
 pub(super) fn with_earlier(
     context: &EvalContext<'_>,
     earlier: Verdicts,
     mut late: Verdicts,
 ) -> Verdicts {
     for (at, rule) in context.rules.iter().enumerate() {
-        // A verdict that an empty window gets too may not stem from a row.
+        // Ignore an earlier verdict that an empty window also gets: no row may have caused it.
         let is_of_row = earlier.get(at) != rule.evaluate(None, None);
         if is_of_row && urgency(earlier.get(at)) > urgency(late.get(at)) {
             late.set(at, earlier.get(at));

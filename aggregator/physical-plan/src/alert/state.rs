@@ -1,4 +1,4 @@
-//! The state of one alert, which is a rule in one group, from window to window.
+//! The state machine of one alert (one rule for one group), advanced window by window.
 //!
 //! ```text
 //!             holds            for `for`                over, for `keep_firing_for`
@@ -17,7 +17,7 @@ use streamgauge_common::codec::{CodecError, Reader, put_signed};
 
 use super::change::State;
 
-/// How far an alert has come.
+/// The phase of an alert's life cycle.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Phase {
     #[default]
@@ -25,12 +25,12 @@ pub enum Phase {
     /// The condition holds, but not for long enough yet.
     Pending,
     Firing,
-    /// The condition no longer holds, but `recover` or `keep_firing_for` keeps the alert up.
+    /// The condition no longer holds, but `recover` or `keep_firing_for` delays resolution.
     Recovering,
 }
 
 impl Phase {
-    /// True if somebody is to know of the alert.
+    /// True if the alert has fired and is not resolved yet.
     pub fn is_up(self) -> bool {
         matches!(self, Phase::Firing | Phase::Recovering)
     }
@@ -51,20 +51,20 @@ impl From<Phase> for State {
     }
 }
 
-/// What a rule says of a window.
+/// The result of evaluating a rule on a window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// The condition holds.
     Holds,
-    /// It does not hold, but `recover` does not hold either.
+    /// Neither the condition nor `recover` holds.
     Between,
-    /// The condition does not hold, and nothing speaks against the end of the alert.
+    /// The condition does not hold, and `recover` does not prevent the alert from resolving.
     Over,
-    /// Nothing is known, so the alert stays as it is.
+    /// The rule cannot be decided, so the alert's state does not change.
     Unknown,
 }
 
-/// How long conditions must last.
+/// A rule's `for` and `keep_firing_for` durations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     pub for_ms: i64,
@@ -78,12 +78,12 @@ pub struct AlertState {
     pub since_ms: i64,
     /// When the alert began to fire; 0 while it is pending.
     pub fired_at_ms: i64,
-    /// The end of the last window that kept the alert up.
+    /// The end of the last window that kept the alert active. `keep_firing_for` counts from here.
     kept_to_ms: i64,
 }
 
 impl AlertState {
-    /// An alert that fires, and is kept up to a time.
+    /// Creates the state of a firing alert.
     pub(super) fn fired(since_ms: i64, fired_at_ms: i64, kept_to_ms: i64) -> AlertState {
         AlertState {
             phase: Phase::Firing,
@@ -93,7 +93,7 @@ impl AlertState {
         }
     }
 
-    /// True if it has fired on the early result of a window that ends after this time.
+    /// True if the alert has fired on the early result of a window that ends after `time_ms`.
     pub(super) fn is_ahead_of(self, time_ms: Option<i64>) -> bool {
         self.phase.is_up() && Some(self.kept_to_ms) > time_ms
     }
@@ -104,8 +104,8 @@ impl AlertState {
         self.between(patience, window.start(), window.end(), verdict)
     }
 
-    /// The state after a row of a table is evaluated. The previous verdict has held until now;
-    /// `was_over` says that it was [`Verdict::Over`].
+    /// Returns the state after a table row is evaluated at `now_ms`. The previous verdict applies
+    /// until then; `was_over` is true if it was [`Verdict::Over`].
     #[must_use]
     pub fn at(
         mut self,
@@ -161,8 +161,8 @@ impl AlertState {
         }
     }
 
-    /// The state after all windows of a stretch of time, if the rule says the same of each.
-    /// `changed` gets the windows after which the alert is in another phase, with the state then.
+    /// Returns the state after all windows in `span`, if each has the same `verdict`. Calls
+    /// `changed` with every window that changes the phase, and the state after it.
     #[must_use]
     pub(super) fn through(
         mut self,
@@ -189,8 +189,8 @@ impl AlertState {
         self
     }
 
-    /// The first window from a time on after which the alert is in another phase, if the rule says
-    /// the same of all of them.
+    /// Returns the first window from `from_ms` on that changes the phase, if every window has the
+    /// same `verdict`.
     pub fn next_change(
         self,
         patience: Patience,
@@ -198,7 +198,7 @@ impl AlertState {
         from_ms: i64,
         verdict: Verdict,
     ) -> Option<Window> {
-        // The first window that ends at a time or later.
+        // Finds the first window after `from_ms` that ends at or after `time_ms`.
         let ending_at = |time_ms: i64| {
             let before_ms = time_ms.saturating_sub(1);
             windows.next_ending_after(before_ms.max(from_ms))

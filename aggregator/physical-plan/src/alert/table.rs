@@ -1,9 +1,9 @@
 //! Evaluates rules on one row of a table, which is the result of GROUP BY without a window.
 //!
-//! A row holds until it is replaced or deleted. Its timestamp is an event time that says nothing
-//! about other rows, so durations are measured on the job's clock, which advances in ticks. The
-//! rules are evaluated at the end of each tick in which the row has changed. In between, only
-//! timers run: those of `for` and `keep_firing_for`, and the hourly reminder.
+//! A row is valid until it is replaced or deleted. Its timestamp is an event time that is unrelated
+//! to those of other rows, so durations are measured on the job's clock, which advances in ticks.
+//! The rules are evaluated at the end of each tick in which the row has changed. In between, only
+//! timers run: for `for`, `keep_firing_for` and the hourly reminder.
 
 use streamgauge_aggregates::window::Window;
 use streamgauge_common::codec::{
@@ -17,22 +17,22 @@ use super::state::{Phase, Verdict};
 /// The length of a tick.
 pub const TICK_MS: i64 = 1_000;
 
-/// While an alert is active, its row is evaluated at each multiple of this time. Timers are then
-/// never further ahead, which bounds the number of outdated ones that merge keeps.
+/// While an alert is active, its row is evaluated at each multiple of this interval. No timer is
+/// set further ahead, which bounds the number of stale timers in merge.
 const RECHECK_MS: i64 = 60_000;
 
 /// A group's current row and the alerts on it.
 #[derive(Debug, Default)]
 pub struct RowAlerts {
-    /// JSON; `None` once the row is deleted.
+    /// The row as JSON; `None` once it is deleted.
     row: Option<Box<str>>,
-    /// The last evaluation; `None` before the first one.
+    /// The tick of the last evaluation; `None` before the first.
     evaluated: Option<Window>,
     /// When to evaluate the row even if it does not change.
     timer: Option<Window>,
     /// True from a change of the rules until the next evaluation.
     has_new_rules: bool,
-    /// One for each rule, or none while all are inactive.
+    /// The alert of each rule. Empty while all are inactive.
     alerts: Vec<RuleAlert>,
 }
 
@@ -59,7 +59,7 @@ impl RowAlerts {
         self.timer
     }
 
-    /// True if the timer means "now": its tick may be long past.
+    /// True if the rules have changed. The row is then due at once, however old its timer's tick.
     pub fn has_new_rules(&self) -> bool {
         self.has_new_rules
     }
@@ -114,8 +114,8 @@ impl RowAlerts {
         !has_failure
     }
 
-    /// Continues under other rules. An alert continues if its rule keeps its name and labels; all
-    /// others end.
+    /// Switches from `rules` to `later`. An alert continues if its rule keeps its name and labels;
+    /// all others end.
     pub fn change_rules(
         &mut self,
         rules: &Rules,

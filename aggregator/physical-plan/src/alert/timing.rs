@@ -1,7 +1,8 @@
 //! Decides when the windows of a group are evaluated, if late records revise the source.
 //!
-//! The watermark follows the fastest sender. For a slower one, a window that is over may still be
-//! empty or half filled. So the group's newest window, and the empty ones after it, may wait:
+//! The watermark follows the fastest producer, so for a slower one, a window that has ended may
+//! still be empty or incomplete. The evaluation of a group's newest window, and of the empty ones
+//! after it, is therefore delayed in these cases:
 //!
 //! - **Lag.** If the newest result arrives after its window is over, it waits for the next result.
 //!   Without one, the windows are evaluated as much later as the group was behind, plus a margin.
@@ -16,7 +17,7 @@
 //! - **Old records on an idle source.** The clock has passed all their windows, but the source
 //!   emits the last one only when it is idle again. Empty windows wait for that report.
 //!
-//! All times come from the internal log, so a replay decides the same.
+//! All times come from the internal log, so a replay makes the same decisions.
 
 use streamgauge_aggregates::window::Window;
 use streamgauge_common::codec::{CodecError, Reader, put_bool, put_signed};
@@ -24,32 +25,32 @@ use streamgauge_common::codec::{CodecError, Reader, put_bool, put_signed};
 use super::history::Verdicts;
 use super::{RuleEvaluator, Rules};
 
-/// The lag is measured in whole windows, and the newest window needs one more to fill.
+/// Windows added to a group's lag: one for rounding, and one for the newest window to fill.
 const MARGIN_WINDOWS: i64 = 2;
-/// A group whose last result in a backlog is older than this counts as stopped.
+/// In a backlog, a group whose last result is older than this counts as stopped, not lagging.
 const ASSUMED_LAG_MS_MAX: i64 = 180_000;
-/// Timers go by event time, so a held window is looked at again at this interval.
+/// The interval for checking a held window again, since timers fire only by event time.
 const RECHECK_MS: i64 = 5_000;
 
-/// The time to which windows are held while producers are awaited. No watermark reaches it, since
-/// that wait ends by the broker's clock: see [`Timing::release`].
+/// The value of `held_to` while waiting for producers after a broker outage. No watermark reaches
+/// it: the broker's clock ends that wait, through [`Timing::release`].
 pub const HELD_FOR_PRODUCERS: i64 = i64::MAX / 4;
 
-/// A sender that is further behind replays a queue, and does not send batches.
+/// The largest lag attributed to batching. A producer further behind is replaying a queue.
 const BATCH_MS_MAX: i64 = 900_000;
-/// A revision holds empty windows for the length of a window, within these bounds.
+/// Bounds on how long a revision delays empty windows, which is otherwise one window length.
 const REVISED_MS: (i64, i64) = (1_500, 300_000);
 
-/// The times of the batch that merge applies.
+/// The watermarks and clock time of the batch that merge is applying.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchTimes {
     /// The watermark before the batch.
     pub watermark: i64,
-    /// The time up to which windows are over, also by the clock: before the batch, and after it.
+    /// The time up to which windows have ended, by watermark or clock, before and after the batch.
     pub over_before: i64,
     pub over_after: i64,
     pub clock_ms: i64,
-    /// True while senders may still hold records back because of an outage of brokers.
+    /// True while producers may still have records queued because of a broker outage.
     pub awaits_producers: bool,
 }
 
@@ -62,24 +63,24 @@ pub struct Target {
     pub is_last: bool,
 }
 
-/// See the top of this file. The default lets nothing wait.
+/// The evaluation delays of one group; see the module documentation. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
     /// The delay of the empty windows after the newest result.
     lag_ms: i64,
     /// The delay of the newest result.
     wait_ms: i64,
-    /// True if the first result of the last window gave other verdicts than its revision.
+    /// True if a revision of the last window changed the verdicts of its first result.
     was_misled: bool,
-    /// The verdicts on the first result of the window that waits for that reason.
+    /// The verdicts on the first result of a window that is delayed because of `was_misled`.
     first: Option<Verdicts>,
     /// No new window is evaluated before this event time.
     held_to: Option<i64>,
     /// The lag does not shrink for the windows that begin before this time.
     lag_kept_to: Option<i64>,
-    /// The broker's time at the last revision of a window that was over.
+    /// The broker's clock time at the last revision of a window that had ended.
     revised_at_ms: Option<i64>,
-    /// For how long revisions have held the group's empty windows.
+    /// How long revisions have delayed the evaluation of the group's empty windows.
     stalled_ms: i64,
 }
 
@@ -96,7 +97,7 @@ impl Timing {
         self.stalled_ms
     }
 
-    /// The target is evaluated when the returned window is over.
+    /// Returns the target's window shifted by its delay. Evaluation is due when that window ends.
     pub fn due(&self, evaluator: &RuleEvaluator, target: Target) -> Window {
         let delay_ms = match (target.is_last, target.has_result) {
             _ if evaluator.has_evaluated(target.window) => return target.window,
@@ -112,12 +113,12 @@ impl Timing {
         Window::new(end.saturating_sub(length_ms(target.window)), end).unwrap_or(target.window)
     }
 
-    /// Call this when producers are no longer awaited.
+    /// Ends the wait for producers after a broker outage.
     pub fn release(&mut self) {
         self.held_to.take_if(|it| *it == HELD_FOR_PRODUCERS);
     }
 
-    /// Takes the arrival of a result that no result of a later window has preceded.
+    /// Updates the delays when a result arrives for the group's newest window.
     pub fn note_newest(
         &mut self,
         rules: &Rules,
@@ -143,8 +144,8 @@ impl Timing {
         let behind_ms = times.over_before.saturating_sub(window.max_timestamp());
         if behind_ms < 0 {
             self.wait_ms = 0;
-            // In a backlog, all results arrive before their windows are over. A recent one may be
-            // that of a slow sender.
+            // In a backlog, every result arrives before its window has ended. A recent one may be
+            // from a slow producer, so use its age as the lag.
             let is_backlog = times.over_after >= window.max_timestamp().saturating_add(step_ms);
             let age_ms = times.clock_ms.saturating_sub(window.end());
             if (is_backlog || times.over_before == i64::MIN)
@@ -158,8 +159,8 @@ impl Timing {
             (self.lag_ms, self.wait_ms) = (0, 0);
         } else {
             self.lag_ms = with_margin(behind_ms);
-            // If only the clock has passed the window, no other sender has cut it short. A single
-            // row is whole in any case.
+            // Delay the result only if the watermark, not just the clock, has passed the window: a
+            // faster producer may then have closed it early. A single row is always complete.
             let is_cut = window.is_closed_at(times.watermark) && !rules.source.has_irregular_rows();
             self.wait_ms = if is_cut { self.lag_ms } else { 0 };
             if self.lag_ms >= kept_ms {
@@ -171,8 +172,8 @@ impl Timing {
         }
     }
 
-    /// Returns false if a target that is due has to wait longer. [`Timing::due`] then tells a time
-    /// after `over_at`.
+    /// Returns true if a due target may be evaluated, and false if it must wait longer.
+    /// [`Timing::due`] then returns a time after `over_at`.
     pub fn admit(
         &mut self,
         (rules, evaluator): (&Rules, &RuleEvaluator),
@@ -199,7 +200,8 @@ impl Timing {
         let since_ms = clock_ms - length_ms(window).clamp(REVISED_MS.0, REVISED_MS.1);
         let is_live = over_at.abs_diff(clock_ms) <= BATCH_MS_MAX.unsigned_abs();
         if is_silence && is_live && self.revised_at_ms > Some(since_ms) {
-            // The windows may have been overdue before, so only the time that they are held counts.
+            // Count only the time for which the windows are held: they may have been overdue
+            // before.
             let recheck_ms = RECHECK_MS.min(length_ms(window));
             self.stalled_ms += self.held_to.map_or(0, |_| recheck_ms);
             self.held_to = Some(over_at.saturating_add(recheck_ms.max(2)));
@@ -235,7 +237,8 @@ impl Timing {
         put_bool(out, self.was_misled);
         put_bool(out, self.first.is_some());
         self.first.iter().for_each(|it| it.save(out));
-        // Release 0.1.6 would never end a hold for producers, but it ignores the second time alone.
+        // Write a hold for producers as the second time, which release 0.1.6 ignores on its own.
+        // That release would never end such a hold.
         for time in [
             None,
             self.held_to.filter(|it| *it == HELD_FOR_PRODUCERS),

@@ -1,4 +1,5 @@
-//! Tells a group that a rule cannot see from one that is silent or healthy. Its alert then stays.
+//! Distinguishes a group whose data a rule is missing (a *blind* group) from a silent or healthy
+//! one. A blind group's alert keeps its state. The causes are:
 //!
 //! - **Lost records.** A window is empty, and the source has lost records of the group.
 //! - **Unattributed losses.** The source began to lose records of unknown groups, or those of a
@@ -18,16 +19,17 @@ use super::history::Verdicts;
 use super::record::EvalContext;
 use super::{Rule, RuleEvaluator, Rules, Verdict};
 
-/// For how long a group must be blind to be reported.
+/// How long a group must lack data before it is reported as blind.
 const BLIND_MS: i64 = Cause::NoValue.threshold().over_ms;
-/// With longer windows, an alert on silence does not wait for the records that `RuleBlind` needs.
+/// With longer windows than this, an alert on silence fires despite lost records, instead of
+/// waiting for the records that `RuleBlind` needs.
 const SUPPRESSED_STEP_MS_MAX: i64 = 300_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Visibility {
-    /// Set since the group's last window with records.
+    /// The empty windows since the group's last window with records, if any.
     silence: Option<Silence>,
-    /// The presence of each rule's value.
+    /// For each rule: how often the value that it reads was present.
     values: Vec<Presence>,
 }
 
@@ -35,20 +37,20 @@ pub struct Visibility {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Silence {
     from_ms: i64,
-    /// The end of the last window that has had losses.
+    /// The end of the last window with lost records.
     lost_to_ms: i64,
-    /// True while the alerts are kept.
+    /// True while lost records explain the silence, so that alerts keep their state.
     is_lost: bool,
     is_unattributed: bool,
 }
 
-/// Counts of the windows with records.
+/// Counts the non-empty windows in which a rule's value was present or missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Presence {
     present: u32,
-    /// The windows without the value, up to the last one that had it.
+    /// The number of windows without the value, up to the last window that had it.
     gaps: u32,
-    /// The windows without it since then.
+    /// The number of windows without the value since it was last present.
     missing: u32,
 }
 
@@ -57,7 +59,7 @@ struct Presence {
 pub struct Coverage {
     present: u64,
     gaps: u64,
-    /// The groups that have lost the value, and those that never had it.
+    /// The groups whose value has disappeared, and the groups that never had one.
     vanished: Groups,
     absent: Groups,
     unattributed: Groups,
@@ -67,7 +69,7 @@ pub struct Coverage {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Groups {
     count: usize,
-    /// The columns of the first ones, as JSON.
+    /// The keys of the first few groups, as JSON.
     named: Vec<String>,
 }
 
@@ -75,7 +77,7 @@ fn step_ms(rules: &Rules) -> i64 {
     rules.windows.step_ms(0).unwrap_or(BLIND_MS).max(1)
 }
 
-/// True if a group that has had no value in so many windows is to be reported.
+/// True if this many windows without a value suffice to report a group as blind.
 fn is_blind(rules: &Rules, windows: i64) -> bool {
     let over_ms = windows.saturating_mul(step_ms(rules));
     Cause::NoValue.is_reached(windows.max(0).unsigned_abs(), over_ms)
@@ -92,13 +94,14 @@ impl Presence {
         self.present > 0 && Cause::NoValue.tolerates(self.present.into(), self.gaps.into())
     }
 
-    /// A window or two show no pattern.
+    /// True if enough windows have had the value to establish a pattern.
     fn is_known(self) -> bool {
         u64::from(self.present) >= Cause::NoValue.threshold().successes
     }
 
     fn note_present(&mut self, rules: &Rules) {
-        // Neither a fault that was reported nor the first reading of a counter makes it optional.
+        // Count neither a reported fault nor a counter's first reading as a gap, since gaps make
+        // the value optional.
         let was_blind =
             self.is_regular() && self.is_known() && is_blind(rules, self.missing.into());
         let is_baseline = (self.present, self.missing) == (0, 1)
@@ -113,7 +116,8 @@ impl Presence {
 }
 
 impl Visibility {
-    /// Corrects the verdicts on the group's newest window. `is_new` is false for a revision.
+    /// Sets verdicts on the group's newest window to `Unknown` where missing data makes them
+    /// unreliable. `is_new` is false for a revision.
     pub(super) fn see(
         &mut self,
         context: &EvalContext<'_>,
@@ -135,7 +139,7 @@ impl Visibility {
         }
     }
 
-    /// While losses explain the group's silence: the end of the last window that has had any.
+    /// The end of the last window with lost records; `None` unless losses explain the silence.
     pub(super) fn lost_to(&self) -> Option<i64> {
         self.silence.filter(|it| it.is_lost).map(|it| it.lost_to_ms)
     }
@@ -166,7 +170,7 @@ impl Visibility {
         }
     }
 
-    /// Corrects the verdicts on an empty window.
+    /// Sets verdicts on an empty window to `Unknown` if lost records may explain the silence.
     fn see_silence(
         &mut self,
         context: &EvalContext<'_>,
@@ -197,7 +201,8 @@ impl Visibility {
         let was_unattributed = silence.is_lost && silence.is_unattributed;
         let began_then = |from_ms: &i64| (is_first || was_unattributed) && onset.contains(from_ms);
         let has_sender = losses.senders.iter().any(|(from_ms, to_ms)| {
-            // In noise, each record may look like a new sender's. It explains one window only.
+            // In garbled input, each record may seem to have a new sender. So a short-lived sender
+            // explains only the first empty window.
             let stray_ms = rules
                 .source
                 .max_out_of_orderness_ms
@@ -213,7 +218,7 @@ impl Visibility {
                     && silence.from_ms <= *from_ms
                     && start_ms < expires_ms;
             }
-            // After a restart of the source, the same losses have a later beginning, or none.
+            // Accept a later or unknown start: the same losses have one after the source restarts.
             let may_continue = *from_ms >= onset.end || *from_ms == i64::MIN;
             *to_ms >= start_ms && (began_then(from_ms) || was_unattributed && may_continue)
         });
@@ -221,7 +226,8 @@ impl Visibility {
             (silence.lost_to_ms, silence.is_lost, silence.is_unattributed) =
                 (window.end(), true, !is_own);
         } else {
-            // A source that has restarted knows of a lasting loss only from the next record on.
+            // Keep a lasting loss in effect for a while: a restarted source job detects it again
+            // only at the next record.
             silence.is_lost &= silence.lost_ms() > step_ms
                 && from_ms < silence.lost_to_ms.saturating_add(BLIND_MS);
         }
@@ -296,7 +302,7 @@ impl Visibility {
 }
 
 impl RuleEvaluator {
-    /// Adds the group to the coverage of each rule. `stalled_ms` is that of its timing.
+    /// Adds the group to the coverage of each rule. `stalled_ms` comes from the group's `Timing`.
     pub fn add_coverage(
         &self,
         rules: &Rules,
@@ -311,7 +317,8 @@ impl RuleEvaluator {
         for (rule, (presence, coverage)) in values.iter().zip(to).enumerate() {
             coverage.present += u64::from(presence.present);
             coverage.gaps += u64::from(presence.gaps);
-            // An alert that is kept needs an explanation.
+            // With an active alert, even a short history suffices: the report explains why it
+            // stays.
             let is_known = presence.is_known() || self.is_active(rule);
             let groups = match is_blind(rules, presence.missing.into()) {
                 true if presence.is_regular() && is_known => &mut coverage.vanished,
@@ -333,7 +340,7 @@ impl RuleEvaluator {
 fn lacks_value(rule: &Rule, context: &EvalContext<'_>) -> bool {
     context.of(rule).row.is_some_and(|row| {
         let is_null = |slot: &usize| matches!(row.field(*slot), Field::Value(Value::Null));
-        // A lenient cast in the condition itself makes NULL of a column that is none.
+        // A `TRY_` cast in the condition can produce NULL from a column that is not NULL.
         let is_cast =
             || rule.text.to_uppercase().contains("TRY_") && !rule.expected_slots.is_empty();
         rule.is_undecided(row) && (rule.expected_slots.iter().any(is_null) || is_cast())
@@ -360,13 +367,13 @@ impl Coverage {
         self.present > 0
     }
 
-    /// True if the values come and go, so that a missing one is no fault.
+    /// True if the value is missing so often that its absence is not a fault.
     pub fn is_optional(&self) -> bool {
         !Cause::NoValue.tolerates(self.present, self.gaps)
     }
 
-    /// The number of groups that have lost their values, and the first ones. Unless any group
-    /// `had_values`, it is those that never had one.
+    /// The number of groups whose value has disappeared, and the first few keys. If `had_values` is
+    /// false, returns the groups that never had a value instead.
     pub fn without_values(&self, had_values: bool) -> (usize, &[String]) {
         let groups = if had_values {
             &self.vanished
@@ -376,12 +383,12 @@ impl Coverage {
         (groups.count, &groups.named)
     }
 
-    /// The same for the groups whose records only revise earlier windows.
+    /// The number of groups whose records only revise earlier windows, and the first few keys.
     pub fn stalled(&self) -> (usize, &[String]) {
         (self.stalled.count, &self.stalled.named)
     }
 
-    /// The same for the groups that fell silent when unattributed losses began.
+    /// The number of groups silent since unattributed losses began, and the first few keys.
     pub fn without_results(&self) -> (usize, &[String]) {
         (self.unattributed.count, &self.unattributed.named)
     }

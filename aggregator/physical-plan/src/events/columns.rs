@@ -1,4 +1,4 @@
-//! Events from a block of decoded records: the counterpart of `input.rs` for the usual records.
+//! Builds events from a decoded block: the columnar counterpart of `input.rs`, for typical records.
 
 use std::borrow::Cow;
 
@@ -20,35 +20,35 @@ pub struct Events<'c> {
     pub block: Block<'c>,
     times: Vec<i64>,
     follows_clock: bool,
-    /// The key that chooses the internal partition.
+    /// The key that selects the internal partition.
     key: Option<Object<'c>>,
     payload: Payload<'c>,
-    /// True if a result without a key of its own is partitioned by that of its record.
+    /// True if a result without its own key is partitioned by the source record's key.
     pub is_by_record_key: bool,
 }
 
 enum Payload<'c> {
     Columns(Vec<Column<'c>>),
-    /// The result of a stateless job; `None` if it has the record's value.
+    /// The result of a stateless job; `None` if the record's value is passed on unchanged.
     Result(Option<Object<'c>>),
 }
 
-/// The JSON objects of a block.
+/// A writer of one JSON object for each record of a block.
 struct Object<'c> {
-    /// Each column with the text before it.
+    /// Each member's JSON prefix (separator and name) and its column of values.
     members: Vec<(String, Column<'c>)>,
     text: Vec<u8>,
 }
 
 impl Input {
-    /// The columns that the input reads, with those of `filter`; `None` if it needs whole records.
+    /// The columns that the input and `filter` read; `None` if whole records must be decoded.
     #[inline]
     pub fn wanted(&self, filter: Option<&Expression>) -> Option<Wanted> {
         let is_whole = |(_, column): &(usize, _)| matches!(column, InputColumn::WholeValue);
         (self.wanted_fields(filter)).filter(|_| !self.columns.iter().any(is_whole))
     }
 
-    /// Like [`Input::wanted`], for [`Input::evaluate`], which does without the whole value.
+    /// Like [`Input::wanted`], but ignores a whole-value column, as [`Input::evaluate`] does.
     pub fn wanted_fields(&self, filter: Option<&Expression>) -> Option<Wanted> {
         let projection = self.decoder.projection();
         let has_steps = self.rows.may_split() || self.rows.key.is_some();
@@ -62,7 +62,7 @@ impl Input {
         for (_, column) in &self.columns {
             has_key |= match column {
                 InputColumn::KeyField(_) | InputColumn::Element => return None,
-                // Such a time depends on the records before.
+                // A clock-based event time depends on earlier records, so a block cannot supply it.
                 InputColumn::EventTime if self.event_time.follows_clock() => return None,
                 InputColumn::Field { .. } | InputColumn::EventTime | InputColumn::WholeValue => {
                     false
@@ -74,7 +74,7 @@ impl Input {
         Some(Wanted::new(projection, has_key))
     }
 
-    /// Events with the input's columns. `filter` is over the fields of its records.
+    /// Converts a block to events with the input's columns. `filter` reads the records' fields.
     #[inline]
     pub fn read_block<'c>(&self, mut block: Block<'c>, filter: Option<&Expression>) -> Events<'c> {
         let times = self.read_times(&mut block);
@@ -85,7 +85,7 @@ impl Input {
         self.events(block, times, None, Payload::Columns(columns))
     }
 
-    /// Events with the results of a stateless job. `filter` is over the fields of its records.
+    /// Converts a block to a stateless job's result events. `filter` reads the records' fields.
     pub(crate) fn select_block<'c>(
         &self,
         mut block: Block<'c>,
@@ -125,7 +125,8 @@ impl Input {
         })
     }
 
-    /// Applies the input's own filter, and then `evaluate`, to a block of the columns.
+    /// Substitutes `columns` for the block's fields, applies the input's filter, and calls
+    /// `evaluate`.
     fn over_columns<'c, T>(
         &self,
         columns: &[Column<'c>],
@@ -155,7 +156,8 @@ impl Input {
             InputColumn::Field { slot, .. } => block.fields[*slot].clone(),
             InputColumn::Own(own) => {
                 let cells = own.values(block);
-                // Expressions look for the texts of fields among the decoded ones.
+                // Leave records with computed text undecided: a field's text must be in the decoded
+                // heap.
                 block.require(&cells, |cell, _| !cell.is_computed());
                 cells
             }
@@ -192,8 +194,8 @@ impl Input {
     }
 }
 
-/// A column as expressions see it once it has been encoded. That drops trailing zeros, on which the
-/// scale of a quotient depends, and may fail before a filter excludes the record.
+/// Returns a column as it would be after encoding in an event. Encoding drops trailing zeros, which
+/// affect the scale of a quotient, and may fail before a filter excludes the record.
 fn as_in_events<'c>(cells: &Column<'c>, block: &mut Block<'_>) -> Column<'c> {
     block.require(cells, |cell, heaps| {
         let is_long_decimal = || matches!(heaps.value(cell), Some(Value::Decimal(_)));
@@ -216,7 +218,7 @@ impl<'c> Events<'c> {
         }
     }
 
-    /// The event times. Those that follow a clock never fall, and begin at `earliest_ms`.
+    /// The event times. Clock-based ones are raised to `earliest_ms` and never decrease.
     pub fn times(&self, mut earliest_ms: i64) -> Vec<i64> {
         let mut times = self.times.clone();
         for time in times.iter_mut().filter(|_| self.follows_clock) {
@@ -226,14 +228,14 @@ impl<'c> Events<'c> {
         times
     }
 
-    /// The event times, unless they follow a clock.
+    /// The event times; `None` if they are clock-based.
     #[inline]
     pub fn own_times(&self) -> Option<&[i64]> {
         (!self.follows_clock).then_some(&self.times[..])
     }
 
-    /// Like `Plan::read`. `None` if the record must be read by itself; `out` may then have
-    /// anything.
+    /// Like `Plan::read`, for the record at `at`. Returns `None` if the record must be decoded
+    /// individually; the contents of `out` are then unspecified.
     #[inline]
     pub fn read<'r>(
         &mut self,
@@ -262,7 +264,7 @@ impl<'c> Events<'c> {
                     heaps.encode_typed(&cells[at], out);
                 }
             }
-            // Such a value is repaired.
+            // A value with invalid JSON needs repair, so the record is decoded individually.
             Payload::Result(None) if self.block.heads[at].has_faults => return None,
             Payload::Result(value) => {
                 let value = value.as_mut().map(|value| value.write(at, heaps));

@@ -42,7 +42,7 @@ impl<'c> FlowCompiler<'c> {
             .push(self.declaration.diagnostic(place, field, reason));
     }
 
-    /// Notes the error in an expression, if it has one.
+    /// Returns the compiled value, or records the error as a diagnostic and returns `None`.
     pub fn take<T>(
         &mut self,
         place: &Text,
@@ -64,7 +64,7 @@ impl<'c> FlowCompiler<'c> {
         self.take(text, field, compiled)
     }
 
-    /// The columns of `key`. A name alone stands for the selected column, if there is one.
+    /// The columns of `key`. A bare name refers to the selected column of that name, if any.
     pub fn key_columns(&self) -> Vec<NamedScalar> {
         let resolve = |key: &Column| {
             let mut selected = self.declaration.select.iter().flatten();
@@ -75,7 +75,7 @@ impl<'c> FlowCompiler<'c> {
         self.declaration.key_columns.iter().map(resolve).collect()
     }
 
-    /// Compiles columns over a record, or over joined ones.
+    /// Compiles column expressions over a single record or over joined records.
     pub fn record_columns(
         &mut self,
         columns: &[NamedScalar],
@@ -113,7 +113,7 @@ impl<'c> FlowCompiler<'c> {
     }
 }
 
-/// Says what the names in the expressions of a declaration mean.
+/// Builds the scope in which the names in a declaration's expressions are resolved.
 pub(crate) fn naming(declaration: &Declaration, compilation: &Compilation) -> Naming {
     let Declaration {
         from, join, select, ..
@@ -150,7 +150,7 @@ pub(crate) fn naming(declaration: &Declaration, compilation: &Compilation) -> Na
     )
 }
 
-/// The range that a lookup's condition tests. The table is the input with this number.
+/// Finds the range test in a lookup's condition. `table` is the table's input number.
 pub(crate) fn containment(
     parts: &[&Expression],
     table: usize,

@@ -32,19 +32,19 @@ pub struct Input {
     pub source: Source,
     pub is_table: bool,
     pub event_time: EventTime,
-    /// False for a table that goes by the time field of the stream, if its records have it.
+    /// False for a table that uses the stream's time field, if its records have that field.
     pub has_own_time: bool,
-    /// True for a table whose format has no place for the job's time field.
+    /// True for a table whose format cannot contain the job's time field.
     pub lacks_time: bool,
     pub decoder: Decoder,
     pub rows: Rows,
-    /// Each with its slot in the flow's rows.
+    /// The input's columns, each with its slot in the flow's rows.
     pub columns: Vec<(usize, InputColumn)>,
-    /// The parts of `where` that are about this input alone.
+    /// The conjuncts of `where` that read only this input.
     pub filter: Conditions,
 }
 
-/// Says where a column is found in a decoded record.
+/// The location of a column in a decoded record.
 #[derive(Debug)]
 pub enum InputColumn {
     Field {
@@ -64,7 +64,7 @@ pub enum InputColumn {
 }
 
 impl InputColumn {
-    /// Adds what the column needs to the projection of its records.
+    /// Creates the column for `origin`, and adds the fields that it needs to `projection`.
     pub fn new(
         origin: &Origin,
         source: &Source,
@@ -98,15 +98,15 @@ pub(crate) fn is_in_key(path: &[PathStep], is_table: bool) -> bool {
     matches!(path, [PathStep::Field(first), _, ..] if first == "_key" || is_table && first == "key")
 }
 
-/// Memory for reading, reused from record to record.
+/// Buffers that are reused from one record to the next.
 #[derive(Debug, Default)]
 pub struct Scratch<'a> {
-    /// By input.
+    /// A row buffer for each input.
     pub rows: Vec<Row<'a>>,
     pub part: Vec<u8>,
-    /// The input whose row has the fields of the record that was read last.
+    /// The input whose row holds the fields of the last record read.
     pub decoded: Option<usize>,
-    /// If that input is a tree's changelog with a filter: whether the row has passed it.
+    /// Whether the last row passed the filter. Set only for a tree's changelog input with a filter.
     pub is_kept: Option<bool>,
     /// See [`Row::element`].
     pub element: usize,
@@ -130,7 +130,7 @@ impl<'a> Scratch<'a> {
     }
 }
 
-/// Appends the event of a stateless job. Without a key or a value, the result has the record's.
+/// Appends the event of a stateless job. `key` and `value` default to those of `record`.
 #[inline]
 pub(crate) fn put_result(
     record: &RecordRef<'_>,
@@ -157,7 +157,7 @@ pub(crate) fn put_result(
 }
 
 impl Input {
-    /// An input of a tree. Its events have these columns, objects and arrays too.
+    /// Creates a tree's input. Its events have a column for each origin, even objects and arrays.
     pub(crate) fn of_columns(
         source: &Source,
         event_time: EventTime,
@@ -195,7 +195,7 @@ impl Input {
         self.columns.iter().map(|(slot, _)| *slot)
     }
 
-    /// The field in a slot of the decoded records.
+    /// Describes the field in `slot` of the decoded records as a `Monotone` expression.
     pub fn monotone_field(&self, slot: usize) -> Option<Monotone> {
         let path = self.decoder.projection().path(slot);
         let declared = self.decoder.declared_type(slot).cloned();
@@ -221,7 +221,7 @@ impl Input {
         Ok(())
     }
 
-    /// The time of a table's row, and whether its Kafka timestamp substitutes for a time field.
+    /// Returns a table row's time, and true if its Kafka timestamp substitutes for a time field.
     pub(crate) fn version_time(&self, row: &Row<'_>) -> Result<(i64, bool), Unread> {
         match self.event_time.read(row, i64::MIN) {
             Ok(time) if !self.lacks_time => Ok((time, false)),
@@ -293,7 +293,7 @@ impl Input {
     }
 }
 
-/// Checks that a value can still be read when it is a member of a result.
+/// Checks that `json` stays within the nesting limit when it becomes a member of a result.
 fn check_depth(json: &str) -> Result<(), DecodeError> {
     if json
         .bytes()
@@ -311,7 +311,7 @@ fn check_depth(json: &str) -> Result<(), DecodeError> {
     Projection::default().decode(record, &mut Row::new())
 }
 
-/// True if the records of a table can have the field by which the job goes.
+/// True if the records of `table` can contain the job's event time field.
 pub(crate) fn may_have_time(time: &TimeSource, table: &Source, projection: &Projection) -> bool {
     let mut projection = projection.clone();
     let time = EventTime::compile(time, &mut projection);

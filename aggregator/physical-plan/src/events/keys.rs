@@ -12,13 +12,13 @@ use super::{JoinKey, put_as_text, split_source};
 #[derive(Debug)]
 pub struct KeyColumns(Vec<(usize, bool)>);
 
-/// The columns of the results' key, if the operators combine only rows that have equal values in
-/// them. Each has the text before its value, and its position in the events of each input.
+/// The columns of the result key, for operators that combine only rows with equal values in them.
+/// Each entry has the column's JSON prefix, and its position in each input's events.
 #[derive(Debug)]
 pub struct ShuffleKey(Vec<(String, Vec<usize>)>);
 
 impl KeyColumns {
-    /// `slots` has the slot of each column of a row.
+    /// Returns `None` unless all parts of `key` are plain columns. `slots` has each column's slot.
     pub fn of(key: &JoinKey, slots: &[usize]) -> Option<KeyColumns> {
         let columns = key.0.iter().map(|(field, is_text)| {
             let slot = field.field_slot()?;
@@ -27,7 +27,7 @@ impl KeyColumns {
         columns.collect::<Option<_>>().map(KeyColumns)
     }
 
-    /// A key that has the values of these columns as they are.
+    /// Creates a key from these column positions, without conversion to text.
     #[inline]
     pub fn at(columns: Vec<usize>) -> KeyColumns {
         KeyColumns(columns.into_iter().map(|it| (it, false)).collect())
@@ -71,7 +71,7 @@ pub(crate) fn field_at(row: &[u8], column: usize) -> Option<Field<'_>> {
 }
 
 impl ShuffleKey {
-    /// Takes the columns by their names. `None` if there are none.
+    /// Creates a key from column names and their positions in each input; `None` if empty.
     pub fn new(mut members: Vec<(String, Vec<usize>)>) -> Option<ShuffleKey> {
         for (at, (name, _)) in members.iter_mut().enumerate() {
             let mut before = String::from(if at == 0 { '{' } else { ',' });
@@ -81,8 +81,8 @@ impl ShuffleKey {
         (!members.is_empty()).then_some(ShuffleKey(members))
     }
 
-    /// The key that all results of an event have, in its canonical spelling: a result may spell a
-    /// double otherwise.
+    /// Returns the key shared by all results of an event, in canonical form. A result may format a
+    /// double differently.
     pub fn of_event<'t>(
         &self,
         source: i32,
@@ -95,11 +95,11 @@ impl ShuffleKey {
             let value = match field_at(event, *columns.get(split_source(source).0)?) {
                 Some(Field::Value(value)) => Some(value),
                 Some(Field::NumberOutOfRange(digits)) => long_number(digits),
-                // The join finds such a key unreadable, or takes it for NULL.
+                // Use NULL: the join rejects such a key as unreadable, or treats it as NULL.
                 _ => None,
             };
             match value.unwrap_or(Value::Null) {
-                // A double must be spelled like the decimal that it equals.
+                // Format a double like the decimal that it equals, so that both give the same key.
                 double @ Value::Double(_) => {
                     let mut canonical = Vec::new();
                     double.encode(&mut canonical);

@@ -1,5 +1,5 @@
-//! Records that travel to merge one by one: the inputs, selections and patterns that a
-//! [tree](crate::tree) is made of.
+//! Events, which are records sent to merge without pre-aggregation, and the inputs, selections and
+//! patterns that a [tree](crate::tree) uses for them.
 
 mod columns;
 mod compiler;
@@ -31,11 +31,11 @@ pub use revise::with_numbered_key;
 pub(crate) use selection::Selection;
 pub use selection::{Written, write_object};
 
-/// The distance between the numbers of two inputs' partitions.
+/// The number of source ids reserved for the partitions of each input.
 const SOURCES_PER_INPUT: i32 = 1_000_000;
 
-/// The number by which offset ranges, positions and states name a partition of an input. The
-/// partitions of `from` keep their own numbers.
+/// Returns the id of an input's partition, as used in offset ranges, positions and state. For
+/// `from`, the id equals the partition number.
 pub fn source_id(input: usize, partition: i32) -> i32 {
     input as i32 * SOURCES_PER_INPUT + partition
 }
@@ -49,8 +49,8 @@ pub fn split_source(source: i32) -> (usize, i32) {
     )
 }
 
-/// The expressions on one side of a join's equalities. The flag is set for those that are compared
-/// as text, because one side is a record's key, or may have numbers in texts.
+/// The expressions on one side of a join's equalities. The flag means "compare as text". It is set
+/// if one side is a record key, or may hold numbers as strings.
 #[derive(Debug, Default)]
 pub struct JoinKey(pub Vec<(Expression, bool)>);
 
@@ -68,7 +68,7 @@ pub struct Grouping {
 }
 
 impl JoinKey {
-    /// Appends the key of a row. Returns false if a part is NULL, which equals nothing.
+    /// Appends the join key of a row. Returns false if a part is NULL, since NULL matches nothing.
     pub fn encode(&self, row: &Row<'_>, out: &mut Vec<u8>) -> Result<bool, String> {
         for (expression, is_text) in &self.0 {
             match expression.evaluate(row).map_err(failed_in("on"))? {
@@ -82,7 +82,7 @@ impl JoinKey {
     }
 }
 
-/// Appends a value that is compared with the key of a record.
+/// Appends a value as text, for comparison with a record key. Bytes are appended unchanged.
 #[inline]
 pub fn put_as_text(value: &Value<'_>, out: &mut Vec<u8>) {
     match value {
@@ -97,7 +97,7 @@ impl Conditions {
         self.0.is_empty()
     }
 
-    /// `part` is the field of the declaration that an error names.
+    /// True if all conditions hold for `row`. `part` is the declaration field to name in an error.
     pub fn hold(&self, row: &Row<'_>, part: &str) -> Result<bool, String> {
         for condition in &self.0 {
             if !condition.evaluate_predicate(row).map_err(failed_in(part))? {
@@ -108,7 +108,7 @@ impl Conditions {
     }
 }
 
-/// Makes the reason why a record is unreadable.
+/// Returns a function that formats an evaluation error, prefixed with `part`.
 pub fn failed_in(part: &str) -> impl Fn(EvaluationError) -> String {
     move |error| format!("{part}: {error}")
 }

@@ -14,14 +14,14 @@ use super::input::InputColumn;
 use super::tuple::{load_column, put_column};
 
 impl Input {
-    /// True if the job reads this member of a value, or a part of it.
+    /// True if the job reads all or part of the member `name` of a record's value.
     pub fn reads_member(&self, name: &str) -> bool {
         let mut columns = self.columns.iter();
         self.decoder.projection().reads_member(name)
             || columns.any(|(_, column)| matches!(column, InputColumn::WholeValue))
     }
 
-    /// The row with the donor's values for these members.
+    /// Returns `row` with the values of the members in `names` taken from `donor`.
     pub fn with_members(&self, row: &[u8], donor: &[u8], names: &HashSet<&str>) -> Vec<u8> {
         let is_named = |it: &PathStep| matches!(it, PathStep::Field(it) if names.contains(&**it));
         let mut out = Vec::with_capacity(row.len());
@@ -41,8 +41,8 @@ impl Input {
         out
     }
 
-    /// The row of a document, and its event time. `event` is the row of the record that has patched
-    /// it, and `old` the row before.
+    /// Encodes a patched document as a row, and returns it with its event time. `event` is the row
+    /// of the patch record, and `old` is the previous row.
     pub fn row_of_document(
         &self,
         document: &str,
@@ -73,13 +73,13 @@ impl Input {
                 _ => fresh,
             });
         }
-        // The row's key may follow its columns.
+        // Copy the row's key from `old`, if one follows the columns there.
         out.extend(columns_of(old).skip(self.columns.len()).flatten());
         Ok((out, time))
     }
 }
 
-/// Adds a number to the key at the end of a row, which is a JSON object. Equal rows then differ.
+/// Adds `number` to the JSON key in a row's last column, to distinguish otherwise equal rows.
 pub fn with_numbered_key(row: &[u8], number: usize) -> Vec<u8> {
     let mut last = columns_of(row).last().unwrap_or_default();
     let mut out = row[..row.len() - last.len()].to_vec();

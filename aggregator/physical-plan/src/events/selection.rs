@@ -41,20 +41,20 @@ impl Written {
     }
 }
 
-/// The compiled fields `select` and `key`.
+/// The compiled `select` and `key` fields of a declaration.
 #[derive(Debug, Default)]
 pub struct Selection {
-    /// Empty if a stateless job passes values on as they are.
+    /// The members of the result value. Empty if a stateless job passes values on unchanged.
     pub value: Vec<(String, Expression)>,
-    /// Empty if results have the key of their first record.
+    /// The members of the result key. Empty if results use the key of their first record.
     pub key: Vec<(String, Expression)>,
     /// The slots with the keys of the joined records.
     pub record_keys: Vec<usize>,
 }
 
 impl Selection {
-    /// Without `select`, joined records are members by their names. The results of a window join
-    /// begin with the bounds of their window.
+    /// Compiles the selection. Without `select`, each joined record becomes a member named after
+    /// its input. The results of a window join begin with the window's bounds.
     pub fn compile(
         select: &[NamedScalar],
         key: &[NamedScalar],
@@ -100,7 +100,7 @@ impl Selection {
     }
 }
 
-/// A member of the results that the declaration does not name.
+/// Creates an implicit result member that copies `slot`.
 fn member(name: &str, slot: usize) -> (String, Expression) {
     (
         name.to_owned(),
@@ -112,8 +112,7 @@ fn member(name: &str, slot: usize) -> (String, Expression) {
     )
 }
 
-/// Appends a JSON object of named expressions. `text_of` gives the JSON of a slot that has no
-/// single value.
+/// Appends a JSON object of named expressions. `text_of` returns the JSON of a non-scalar slot.
 pub fn write_object<'t>(
     members: &[(String, Expression)],
     row: &Row<'_>,

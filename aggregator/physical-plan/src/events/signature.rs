@@ -31,7 +31,7 @@ canonical! { struct Grouping { windows, group_by, functions, arguments } }
 canonical! { debug AfterMatch<usize>, BadValues, JoinKind, Quantifier, Unit, Within }
 
 impl Canonical for Format {
-    /// The pinned signatures have skipped columns and patterns as columns with reserved names.
+    /// Prints skipped CSV columns and regexes as reserved column names, as pinned signatures do.
     fn canonical(&self) -> String {
         let reserved = |name: &str| (format!("\0{name}"), CsvType::Text);
         let (columns, delimiter): (Vec<_>, _) = match self {
@@ -52,7 +52,7 @@ impl Canonical for Format {
 }
 
 impl Canonical for Decoder {
-    /// The path of each slot.
+    /// Prints the field path of each slot.
     fn canonical(&self) -> String {
         let paths = (0..).map(|slot| self.projection().path(slot));
         Vec::from_iter(paths.take_while(|path| !path.is_empty())).canonical()

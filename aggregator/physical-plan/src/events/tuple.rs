@@ -1,4 +1,4 @@
-//! A record on its way through a flow, alone or joined with others.
+//! Tuples: the rows of a flow, each a single record or several joined records.
 //!
 //! ```text
 //! tuple    position | has window u8, window | parts: count, each optional bytes
@@ -7,7 +7,7 @@
 //!          11 path without a container, each with a text: length u32 LE, UTF-8
 //! ```
 //!
-//! An object or an array into which a function looks is a value, with tag 12 or 13.
+//! An object or array whose contents a function reads is encoded as a value, with tag 12 or 13.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -28,16 +28,16 @@ const ARRAY: u8 = 9;
 const OUT_OF_RANGE: u8 = 10;
 const NO_CONTAINER: u8 = 11;
 
-/// The memory of a part, beside its columns.
+/// The memory overhead of a part, excluding its columns.
 const PART_BYTES: usize = 32;
 
 #[derive(Clone, Debug)]
 pub struct Tuple {
-    /// The position of the latest of its records. Versions of tables do not count.
+    /// The position of the tuple's latest record, ignoring table rows.
     pub position: Position,
-    /// The window in which it is joined, if the joins go by windows.
+    /// The window in which the tuple is joined, for window joins.
     pub window: Option<Window>,
-    /// By input.
+    /// The encoded columns of each input; `None` if the input contributes no record.
     pub parts: SmallVec<Option<Arc<[u8]>>, 2>,
 }
 
@@ -85,7 +85,7 @@ impl Tuple {
         }
     }
 
-    /// Approximate memory.
+    /// Approximate memory use in bytes.
     #[inline]
     pub fn bytes(&self) -> usize {
         let parts = self.parts.iter().flatten();
@@ -119,8 +119,8 @@ impl Tuple {
     }
 }
 
-/// Takes a column off the front of a part, into `field`. Returns its JSON, unless it is a single
-/// value.
+/// Decodes the first column of `part` into `field`, and advances `part`. Returns the column's JSON,
+/// which is empty for a scalar.
 #[inline(always)]
 pub fn load_column<'a>(part: &mut &'a [u8], field: &mut Field<'a>) -> Option<&'a str> {
     if Value::decode_usual(
@@ -159,7 +159,7 @@ fn take_column<'a>(part: &mut &'a [u8]) -> Option<(Field<'a>, &'a str)> {
     Some((field, text))
 }
 
-/// Appends a column. `json` is the text of an object or array, or empty if nobody needs it.
+/// Appends a column. `json` is the text of an object or array, or empty if it is not needed.
 pub(super) fn put_column(field: &Field<'_>, json: &str, out: &mut Vec<u8>) {
     let (tag, text) = match field {
         Field::Value(value) => return value.encode_typed(out),
@@ -176,12 +176,12 @@ pub(super) fn put_column(field: &Field<'_>, json: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// A text that results take as it is, without its faults. Empty if it cannot be written.
+/// Repairs `text` so that results can embed it as JSON. Returns an empty string on failure.
 fn valid_json(text: &str) -> Cow<'_, str> {
     if text.is_empty() {
         return Cow::Borrowed(text);
     }
-    // CSV has numbers that JSON spells otherwise.
+    // Reformat numbers from CSV whose notation is not valid JSON.
     let number = || long_number(text).map(|value| Cow::Owned(value.to_text().to_string()));
     repaired(text.as_bytes())
         .or_else(number)

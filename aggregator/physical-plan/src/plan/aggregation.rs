@@ -25,12 +25,12 @@ pub struct Aggregation {
     pub results: ResultColumns,
     pub functions: Vec<AggregateFunction>,
     pub arguments: Arguments,
-    /// True if the aggregates may have begun at different times, after a change in place.
+    /// True if the job was changed in place, so its aggregates may have started at different times.
     is_changed: bool,
 }
 
 impl Aggregation {
-    /// The result must not be used if there are errors.
+    /// Compiles an aggregation. The result must not be used if errors were added to `diagnostics`.
     pub fn compile(
         declaration: &Declaration,
         declared: &logical::Aggregate,
@@ -65,7 +65,7 @@ impl Aggregation {
                 Err(error) => Err(error),
             };
             match compiled {
-                // This becomes an expression over results, which truncates it.
+                // Skip an integer average: it is compiled as a result expression that truncates it.
                 Ok(call)
                     if projection.naming.has_types()
                         && is_integer_average(call.function, call.argument.as_ref()) => {}
@@ -79,8 +79,7 @@ impl Aggregation {
                     });
                 }
                 Err(error) => {
-                    // Stands in for the column, so that the expressions over it are checked all the
-                    // same.
+                    // Add a placeholder, so that expressions over this column are still checked.
                     aggregate_texts.push(String::new());
                     aggregates.push(Aggregate {
                         name: column.name.clone(),
@@ -149,7 +148,7 @@ impl Aggregation {
         aggregation
     }
 
-    /// Adds a last aggregate that no result shows: the latest timestamp of a group's records.
+    /// Appends a hidden aggregate: the latest timestamp of a group's records.
     pub fn add_latest_timestamp(
         &mut self,
         projection: &mut Projection,
@@ -183,7 +182,7 @@ impl Aggregation {
         self.arguments.leaves_out_bad_values = leaves_out_bad_values;
     }
 
-    /// The layout of a running total. Aggregates share their state only if they have had the same
+    /// The row layout of running totals. Aggregates share state only if they cover the same
     /// records.
     #[inline]
     pub fn layout_of_totals(&self) -> RowLayout {
@@ -195,9 +194,9 @@ impl Aggregation {
         RowLayout::new(&self.functions, places)
     }
 
-    /// True if a column of `old` loses an aggregate and gets a new one. Its readers would see the
-    /// total start again, and the edit could not be undone. `predecessors` has the position of each
-    /// aggregate in `old`.
+    /// True if a column of `old` has its aggregate replaced by a new one. Its total would then
+    /// restart, and the edit could not be undone. `predecessors` has each aggregate's position in
+    /// `old`.
     pub fn restarts_column(&self, old: &Aggregation, predecessors: &[Option<usize>]) -> bool {
         let is_new = |at: usize| predecessors.get(at) == Some(&None);
         let is_inner = |at: usize| self.aggregates[at].name == self.aggregate_texts[at];

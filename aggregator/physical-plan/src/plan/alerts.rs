@@ -1,6 +1,6 @@
-//! Plans of alert topics: they keep the latest result of each group in each window, for the
-//! evaluator. Where a group can have several rows in a window, they keep them all. An event without
-//! a key is a group of its own, named by its timestamp and its place in the log.
+//! Plans of alert topics. They keep the latest result of each group in each window for the
+//! evaluator, or all rows if a group can have several in a window. An event without a key forms its
+//! own group, identified by its timestamp, partition and offset.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use super::{Aggregate, FindJob, GroupColumn, Plan, ResultColumns};
 use crate::alert::Rules;
 
 impl Plan {
-    /// Compiles a declaration with `rules`. `source` is the plan of the job that makes the source
-    /// topic. `source_disorder_ms` is that of [`Plan::result_disorder_ms`].
+    /// Compiles a declaration with `rules`. `source` is the plan of the job that writes the source
+    /// topic. `source_disorder_ms` is the argument for its [`Plan::result_disorder_ms`].
     pub fn compile_rules(
         declaration: &Declaration,
         source: &Plan,
@@ -55,7 +55,7 @@ impl Plan {
             group_by.push(GroupColumn { name, expression });
         }
         let offset = Scalar::word(&top, None, "_offset");
-        // A result replaces the one before it, which has a lower offset in the same partition.
+        // Keep the result with the highest offset: it replaces earlier ones in its partition.
         let latest = Aggregate {
             name: "result".to_string(),
             function: AggregateFunction::MaxBy,
@@ -104,12 +104,12 @@ impl Plan {
             aggregates,
             results: ResultColumns::default(),
             window: rules.windows.clone(),
-            // The timestamps of such rows are not ordered, and stand still on a quiet stream.
+            // Use processing time if row timestamps are unordered and stall on an idle stream.
             event_time: match follows_clock {
                 true => EventTime::Processing,
                 false => EventTime::Record,
             },
-            // The results of windows that are over come in order. Early ones come before these.
+            // Final results arrive in order. Early results run ahead of them, so allow for that.
             max_out_of_orderness_ms: match source.emission {
                 _ if follows_clock => 0,
                 Emission::OnClose => 0,
@@ -119,7 +119,7 @@ impl Plan {
                 }
             },
             idle_timeout_ms: 0,
-            // Whatever the job has reported counts. An early result may lie in the future.
+            // Accept every result of the source job: an early result may have a future timestamp.
             max_ahead_ms: i64::MAX,
             clock_lead_ms: 0,
             allowed_lateness_ms: match follows_clock {
@@ -144,7 +144,7 @@ impl Plan {
         self.rules.as_deref().is_some_and(Rules::are_over_table)
     }
 
-    /// The plan with its alert rules changed, if it has any.
+    /// Applies `change` to the plan's alert rules, if it has any.
     #[must_use]
     pub fn with_rules(mut self, change: impl FnOnce(&mut Rules)) -> Plan {
         if let Some(rules) = &mut self.rules {
@@ -153,19 +153,19 @@ impl Plan {
         self
     }
 
-    /// The name of a group, as merge has it, given its columns as a JSON object.
+    /// Converts a JSON object of group columns to the encoded group key that merge uses.
     pub fn group_of_columns(&self, columns: &str) -> Option<Vec<u8>> {
         self.group_of_result(None, Some(columns.as_bytes()))
     }
 
-    /// If the rules read a job that is no aggregation: the group of one of its tombstones, and the
-    /// timestamp of the row that this deletes.
+    /// For rules over a job that does not aggregate: returns the group of a tombstone with this
+    /// key, and the timestamp of the row that it deletes.
     pub(crate) fn deleted_row(&self, key: &[u8]) -> Option<(Vec<u8>, Option<i64>)> {
         let (columns, timestamp) = self.rules.as_ref()?.source().read_tombstone(key)?;
         Some((self.group_of_columns(&columns)?, timestamp))
     }
 
-    /// The group of a result, given the record that has it; `None` if it is no result.
+    /// Returns the encoded group of a result record; `None` if the record is not a result.
     pub(crate) fn group_of_result(
         &self,
         key: Option<&[u8]>,
@@ -173,7 +173,7 @@ impl Plan {
     ) -> Option<Vec<u8>> {
         let mut row = Row::new();
         let record = RecordInput {
-            // A result that was taken back has no value, but its key names the group as well.
+            // A retracted result has no value, but its key also contains the group columns.
             value: value.or(key),
             key,
             ..RecordInput::default()
@@ -190,14 +190,14 @@ impl Plan {
     }
 }
 
-/// See [`Plan::state_text`]. Rules may change while the job runs; `merge` is told when.
+/// See [`Plan::state_text`]. It omits the rules, which may change while the job runs. `merge` is
+/// notified of such a change.
 fn state_text(declaration: &Declaration) -> String {
     format!("from.topic {}\nrules", declaration.from.topic)
 }
 
-/// Compiles alert rules over the results of another declaration, to find their errors. What runs
-/// comes from `catalog/check/compile_over`, which knows all jobs that lead to these
-/// results.
+/// Compiles alert rules over the results of another declaration, only to validate them. The plan
+/// that runs comes from `catalog/check/compile_over`, which has all upstream jobs.
 pub fn compile_rules(
     declaration: &Declaration,
     source: &Declaration,
@@ -207,7 +207,7 @@ pub fn compile_rules(
     })
 }
 
-/// Finds the errors in alert rules that show among some declarations, without a broker.
+/// Validates alert rules without a broker, against the declarations that `declared` returns.
 pub fn check_rules_among<'d>(
     alerts: &Declaration,
     declared: impl Fn(&str) -> Option<&'d Declaration>,
@@ -215,7 +215,7 @@ pub fn check_rules_among<'d>(
     let Some(source) = declared(&alerts.from.topic).filter(|_| !alerts.rules.is_empty()) else {
         return Ok(());
     };
-    // The broker will check rules that depend on a job which only it knows.
+    // Skip rules that depend on a job not declared here; the broker will check them.
     let is_known = |topic: &str| declared(topic).is_some();
     let plan = Plan::compile(source);
     if (plan.as_ref()).is_ok_and(|plan| plan.unknown_results(is_known).is_some()) {
@@ -228,7 +228,8 @@ pub fn check_rules_among<'d>(
     compile_rules_over(alerts, source, &find, || Ok((plan?, 0))).map(drop)
 }
 
-/// `source_plan` returns the plan of `source` with its layout, and the disorder of its input.
+/// Compiles alert rules over the results of `source`. `source_plan` returns the plan of `source`
+/// with its layout, and the out-of-orderness of its input.
 pub fn compile_rules_over(
     declaration: &Declaration,
     source: &Declaration,

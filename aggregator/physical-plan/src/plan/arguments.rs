@@ -1,11 +1,11 @@
 //! The values that a job's aggregates take from a record.
 //!
-//! Several aggregates often have the same argument, such as `amount` in a sum, a mean and a
-//! maximum. It is read once for all of them. A field stays where it lies in the row.
+//! Aggregates often share an argument, such as `amount` in a sum, a mean and a maximum. It is read
+//! once for all of them. A plain field is read in place, without a copy.
 //!
-//! A text that spells a number stays a text, because `min` and `max` keep its spelling.
-//! Accumulators that need numbers read it themselves. A summary that only they use gets the number
-//! instead.
+//! A numeric string stays a string, because `min` and `max` preserve its spelling. Accumulators
+//! that need numbers parse it themselves. A summary that only such accumulators use receives the
+//! parsed number.
 
 use std::borrow::Cow;
 
@@ -30,29 +30,29 @@ pub struct Arguments {
     steps: Vec<Step>,
     /// The argument of each aggregate.
     values: Vec<Source>,
-    /// The second argument of each aggregate. Empty unless the plan needs positions, or has one.
+    /// The second argument of each aggregate. Empty unless the plan needs positions, or some
+    /// aggregate has a second argument.
     by: Vec<Source>,
     /// Where combine keeps the state of each aggregate.
     places: Vec<Place>,
-    /// The arguments that have a summary there.
+    /// The arguments for which combine keeps a summary.
     summarised: Vec<Source>,
-    /// The summaries of functions that take a text as it is, such as `max`.
+    /// The indexes of the summaries used by functions that do not parse strings, such as `max`.
     keeping_texts: Vec<usize>,
-    /// The arguments of the aggregates that have accumulators of their own there, each with the
-    /// second one.
+    /// The first and second argument of each aggregate that has its own accumulator in combine.
     own: Vec<(Source, Source)>,
-    /// True if `min` and `max` order the texts that spell times as those times.
+    /// True if `min` and `max` compare timestamp strings as times.
     orders_times: bool,
-    /// The summaries for which they also order the texts that spell numbers as those numbers.
+    /// The indexes of the summaries in which `min` and `max` compare numeric strings as numbers.
     ordering_numbers: Vec<usize>,
-    /// True if an argument that cannot be computed is NULL, and the record counts.
+    /// True if an argument that fails to evaluate becomes NULL, instead of failing the record.
     pub leaves_out_bad_values: bool,
 }
 
-/// Where an argument is found once the steps are done.
+/// The location of an argument's value after all steps have run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Source {
-    /// The argument of `count(*)`, which is there in every record.
+    /// The argument of `count(*)`, which is present in every record.
     Always,
     /// The second argument [`IN_NUMBER_ORDER`].
     NumberOrder,
@@ -60,9 +60,9 @@ enum Source {
     Never,
     /// The field in this slot of the row.
     Field(usize),
-    /// Whether the field in this slot is present. Objects and arrays are.
+    /// Whether the field in this slot is present. Objects and arrays count as present.
     Presence(usize),
-    /// The position among the computed values.
+    /// The computed value at this index.
     Computed(usize),
 }
 
@@ -77,9 +77,9 @@ struct Step {
 enum Action {
     /// Checks that a field has a value, which may be NULL.
     CheckValue(Expression),
-    /// Checks that one can tell whether a field is present.
+    /// Checks that a field's presence can be determined.
     CheckPresence(Expression),
-    /// Checks that a value found before is a number, a text that spells one, or NULL.
+    /// Checks that the value from an earlier step is a number, a numeric string or NULL.
     CheckNumber(Source),
     ComputeValue(Expression),
     ComputePresence(Expression),
@@ -155,7 +155,7 @@ impl Arguments {
         &self.places
     }
 
-    /// The second argument of the functions that have summaries.
+    /// The second argument for a summary, which selects how `min` and `max` order strings.
     fn by_of_summary(&self, summary: usize) -> &'static Value<'static> {
         match self.orders_times {
             true if self.ordering_numbers.contains(&summary) => &IN_NUMBER_ORDER,
@@ -197,9 +197,9 @@ impl Arguments {
         }
     }
 
-    /// Checks all arguments of a record, and computes those that are more than a field into
-    /// `computed`. Returns the bytes of the texts that the aggregates get. `Err` says why the
-    /// record is bad.
+    /// Checks all arguments of a record, and evaluates into `computed` those that are not plain
+    /// fields. Returns the size in bytes of the strings that the aggregates receive, or the reason
+    /// why the record is invalid.
     pub fn read(
         &self,
         row: &Row<'_>,
@@ -216,14 +216,15 @@ impl Arguments {
                 check_row(computed_bytes)?;
             }
         }
-        // Each aggregate may keep a copy of its arguments.
+        // Count a shared argument once per aggregate, since each may keep a copy.
         let sources = self.values.iter().chain(&self.by);
         let bytes = sources
             .map(|source| source.find(row, computed).payload_bytes())
             .sum();
         check_row(bytes)?;
         if has_long_numbers {
-            // These have no value in the row. They follow in reverse, to be found from the end.
+            // Out-of-range numbers have no value in the row. Append them in reverse slot order, so
+            // that they can be indexed from the end.
             computed.extend(row.fields.iter().rev().map(|field| match field {
                 Field::NumberOutOfRange(text) => long_number(text).unwrap_or(Value::Null),
                 _ => Value::Null,
@@ -232,7 +233,7 @@ impl Arguments {
         Ok(bytes)
     }
 
-    /// Like [`Arguments::read`]. Records that it would find bad become undecided.
+    /// Like [`Arguments::read`], for a block. Marks invalid records as undecided.
     pub fn read_block<'c>(&self, block: &mut Block<'c>) -> ArgumentColumns<'c> {
         let mut computed = Vec::new();
         let has_texts = std::cell::Cell::new(false);
@@ -276,7 +277,7 @@ impl Arguments {
         columns
     }
 
-    /// Adds the record to a row of combine.
+    /// Adds the record's arguments to a row of combine's partial aggregates.
     #[inline]
     pub fn add_to_row(
         &self,
@@ -339,7 +340,7 @@ fn is_number_or_null(cell: &Cell, heaps: &Heaps<'_>, has_texts: &std::cell::Cell
     })
 }
 
-/// Replaces the texts that spell numbers by these.
+/// Replaces numeric strings with their numbers.
 fn read_numbers(cells: &mut [Cell], heaps: &mut Heaps<'_>) {
     for cell in cells {
         if let Some(text @ Value::String(_)) = heaps.value(cell)
@@ -412,7 +413,7 @@ enum Failure {
 }
 
 impl Step {
-    /// Takes the argument for NULL, or else returns why the record is bad.
+    /// Handles a failed step: treats the argument as NULL, or returns why the record is invalid.
     #[cold]
     fn fail(
         &self,
@@ -489,8 +490,8 @@ impl Action {
         matches!(self, Action::ComputeValue(_) | Action::ComputePresence(_))
     }
 
-    /// True if both do the same. The texts of expressions are not compared: that of a filtered
-    /// argument names its aggregate.
+    /// True if both actions are equivalent. Ignores the expressions' text, because the text of a
+    /// filtered argument includes its aggregate's name.
     fn is_like(&self, other: &Action) -> bool {
         use Action::*;
         match (self, other) {

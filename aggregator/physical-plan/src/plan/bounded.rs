@@ -1,5 +1,5 @@
-//! The plan of a query that ends. Its aggregates emit each group once, at the end of the input, so
-//! nothing above them needs to keep rows for a revision.
+//! Plan properties for bounded queries. Their aggregates emit each group once, at the end of the
+//! input, so downstream operators need not keep rows for revisions.
 
 use streamgauge_aggregates::emission::Emission;
 use streamgauge_logical_plan::declaration::ResultKey;
@@ -9,7 +9,7 @@ use super::Plan;
 use crate::tree::{Kind, Tree};
 
 impl Plan {
-    /// True if the results of such a query are those of groups, and none replaces another.
+    /// True if, as a bounded query, the plan emits one result per group and never replaces it.
     pub fn writes_groups_once(&self) -> bool {
         let Some(tree) = self.tree.as_deref().filter(|_| self.latest.is_none()) else {
             return false;
@@ -25,14 +25,15 @@ impl Plan {
 }
 
 impl Tree {
-    /// True for an aggregate without windows, unless a lookup needs its rows before the end.
+    /// True if `node` is an unwindowed aggregate that can emit at the end of the input, because no
+    /// lookup needs its rows earlier.
     pub fn is_deferred(&self, node: usize) -> bool {
         let node = &self.nodes[node];
         matches!(&node.kind, Kind::Aggregate(it) if it.firing == Firing::Continuous)
             && !self.is_in_table(node.parent)
     }
 
-    /// True if all rows of a node come from such aggregates, through filters and projections.
+    /// True if all rows of `node` come from deferred aggregates, through filters and projections.
     pub fn follows_deferred(&self, node: usize) -> bool {
         let is_input = |below: &usize| self.nodes[*below].parent.is_some_and(|it| it.node == node);
         let source = |input| self.down_to_aggregation(Some(input)).pop();

@@ -1,4 +1,4 @@
-//! The plan over a block of decoded records: the counterpart of `Plan::read`.
+//! Applies a plan to a block of decoded records: the columnar counterpart of `Plan::read`.
 
 use std::ops::Range;
 
@@ -18,7 +18,8 @@ impl Plan {
 
     /// The columns that the job reads of one of [`Plan::inputs`]; `None` if it needs whole records.
     pub fn wanted_of(&self, input: usize) -> Option<Wanted> {
-        // Jobs share their columns, but the planners read Connect's times differently.
+        // Jobs share decoded columns, but the legacy planner reads Connect's times differently, so
+        // it needs whole records.
         let is_connect = |it: &(&Source, _)| it.0.format == Format::ConnectJson;
         let has_own_times =
             self.has_legacy_planner() && self.inputs().get(input).is_some_and(is_connect);
@@ -32,7 +33,7 @@ impl Plan {
         }
     }
 
-    /// Reads some records of a source partition that has [wanted](Plan::wanted_of) columns.
+    /// Converts `records` to events, for a source partition with [wanted](Plan::wanted_of) columns.
     #[inline]
     pub fn read_events<'c>(
         &'c self,

@@ -1,7 +1,7 @@
-//! Finds stored keys of the legacy planner whose values have been corrected since 0.1.6.
+//! Detects legacy plans whose state keys use expressions that have been corrected since 0.1.6.
 //!
-//! A corrected value applies to running jobs. If it is part of a key, the state may have one group
-//! under its old and its new value, and the job must say so.
+//! A correction applies to running jobs too. If the expression is part of a key, the state may hold
+//! one group under both its old and its new value, and the job must report that.
 
 use streamgauge_aggregates::accumulator::AggregateFunction;
 use streamgauge_logical_plan::expression::Expression;
@@ -23,7 +23,7 @@ impl Plan {
 }
 
 fn in_node(tree: &Tree, node: &Node) -> bool {
-    // Any column of these rows may become a key further up.
+    // True if a stateful operator is downstream, where any column may become a key.
     let reaches_state = || {
         let mut above = tree
             .edges_from(node.parent)
@@ -32,7 +32,7 @@ fn in_node(tree: &Tree, node: &Node) -> bool {
     };
     match &node.kind {
         Kind::Calc(it) => {
-            // A retraction must pass the filter that its row has passed.
+            // A corrected filter may drop the retraction of a row that it passed earlier.
             let in_filter =
                 node.is_over_results && it.filter.0.iter().any(Expression::is_corrected);
             (in_filter || it.outputs.iter().any(in_output)) && reaches_state()

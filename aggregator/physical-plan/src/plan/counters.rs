@@ -12,7 +12,7 @@ use super::{EventTime, Form, GroupColumn, Plan};
 use crate::tree::{Aggregate, Kind, Tree};
 
 impl Plan {
-    /// How long before its first window a new version of the job begins to read, to find the last
+    /// How long before its first window a new job version starts reading, to find the previous
     /// readings of its counters. 0 if it needs none.
     pub fn look_back_ms(&self) -> i64 {
         self.tree.as_ref().map_or(0, |tree| tree.look_back_ms())
@@ -31,7 +31,7 @@ impl Plan {
             .any(|it| it.holds_readings())
     }
 
-    /// True if a job weights readings by a time that it does not name.
+    /// True if the job weights readings by time, but declares no time field.
     pub(super) fn lacks_time_of_readings(&self) -> bool {
         let is_untimed = match self.wording.form {
             Form::Yaml => true,
@@ -49,14 +49,15 @@ impl Plan {
         functions.any(|it| it.is_counter() && it.is_histogram())
     }
 
-    /// True for a field that `histogram_increase(*)` reads, and only some kinds of points have.
+    /// True for a field that `histogram_increase(*)` reads, but that only some kinds of points
+    /// have.
     pub fn is_optional_for_histograms(&self, path: &[PathStep]) -> bool {
         let mut optional = POINT_FIELDS.iter().skip(COMMON_POINT_FIELDS);
         matches!(path, [PathStep::Field(name)] if optional.any(|it| it == name))
             && self.reads_point_fields()
     }
 
-    /// True if a call of `histogram_increase` has the `*`, and not a field with the histogram.
+    /// True if `histogram_increase` is called with `*` rather than with a histogram field.
     fn reads_point_fields(&self) -> bool {
         let inner = self.tree.iter().flat_map(|tree| tree.counters());
         let all = inner.flat_map(|it| &it.aggregation.aggregates);
@@ -73,14 +74,14 @@ impl Plan {
         has_star
     }
 
-    /// True if the job has counters in windows, and the legacy planner.
+    /// True if the job uses the legacy planner and has windowed counters.
     pub fn has_legacy_counter_windows(&self) -> bool {
         let mut inner = self.tree.iter().flat_map(|tree| tree.counters());
         let is_root = !self.is_table && self.functions.iter().any(|it| it.is_counter());
         self.has_legacy_planner && (is_root || inner.any(|it| it.windows.is_some()))
     }
 
-    /// True if the results of a counter are divided by time in a way that no step crosses.
+    /// True if a counter is split into time periods, and the increase between periods is lost.
     pub fn divides_counters(&self) -> bool {
         let mut all = self.tree.iter().flat_map(|tree| tree.counters());
         all.any(|aggregate| match &aggregate.windows {
@@ -90,7 +91,7 @@ impl Plan {
         })
     }
 
-    /// True if that is because they are grouped by a value such as `date_trunc('hour', t)`.
+    /// True if an unwindowed counter is grouped by a computed period like `date_trunc('hour', t)`.
     pub(super) fn divides_counters_by_period(&self) -> bool {
         let mut all = self.tree.iter().flat_map(|tree| tree.counters());
         all.any(|it| {
@@ -100,7 +101,8 @@ impl Plan {
         })
     }
 
-    /// True if `first_value` or `last_value` is grouped by a period that is not the rows' time.
+    /// True if `first_value` or `last_value` is grouped by a period, but no field is the event
+    /// time.
     pub fn has_untimed_ends(&self) -> bool {
         use AggregateFunction::{FirstValue, LastValue};
         let mut nodes = self.tree.iter().flat_map(|tree| &tree.nodes);
@@ -137,8 +139,8 @@ fn is_period(column: &GroupColumn) -> bool {
     }
 }
 
-/// Orders `first_value` and `last_value` by the column whose periods are their groups, as `t` is
-/// for `date_trunc('day', t)`.
+/// If groups are periods of one column, such as `t` in `date_trunc('day', t)`, orders `first_value`
+/// and `last_value` by that column.
 pub(super) fn order_ends_by_period(relation: &mut Relation) {
     relation.inputs.iter_mut().for_each(order_ends_by_period);
     let (Operator::Aggregate(aggregate), [input]) = (&mut relation.operator, &relation.inputs[..])
@@ -176,8 +178,8 @@ fn computes_period(expression: &Expression) -> bool {
 }
 
 impl Tree {
-    /// See [`Plan::look_back_ms`]. It is shorter than the longest step, because the version's
-    /// results wait until it has read that much.
+    /// See [`Plan::look_back_ms`]. The look-back is shorter than the longest allowed gap between
+    /// readings, because a new version emits no results until it has read that far.
     pub fn look_back_ms(&self) -> i64 {
         let windows = self.counters().filter_map(|it| it.windows.as_ref());
         let reach_ms = windows.map(|windows| windows.reach_ms()).max();

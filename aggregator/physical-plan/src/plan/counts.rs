@@ -15,13 +15,13 @@ use super::{Aggregate, Plan};
 
 pub const COUNTS_HEADER: &str = "streamgauge.counts";
 
-/// The count of one average, for readers of results.
+/// Describes where readers of results find the number of values behind one average.
 #[derive(Debug)]
 pub struct Count {
-    /// The name of its member in the header, without the quotes.
+    /// The count's member name in the header, JSON-escaped but without quotes.
     name: String,
     pub formula: Formula,
-    /// The position of `count(x)`, or else of `count(*)`, for results without the header.
+    /// The index of the `count(x)` column, or else of `count(*)`, used if the header is missing.
     pub column: Option<usize>,
 }
 

@@ -26,7 +26,7 @@ canonical! { enum Node {
     Like { text, pattern, negated },
     Arithmetic(operator, left, right), Negate(value), Concat(parts),
     Case { operand, branches, otherwise }, Cast(value, target, is_lenient), Call(call);
-    // The pinned signatures have a flag that every comparison has now.
+    // Print a constant `true` for a flag that pinned signatures have and all comparisons set.
     Node::Compare(operator, left, right) => {
         format!("Compare{}", tuple(&[("", operator), ("", left), ("", right), ("", &true)]))
     },
@@ -44,7 +44,7 @@ canonical! { debug CastTarget, Comparison, LikePattern, RegisterKind }
 
 impl Canonical for Arithmetic {
     fn canonical(&self) -> String {
-        // The planner decides which of the two subtractions a job has.
+        // Print both subtractions alike: which one a job has depends only on its planner.
         match self {
             Arithmetic::Difference => Arithmetic::Subtract.canonical(),
             other => format!("{other:?}"),

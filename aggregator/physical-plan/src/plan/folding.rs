@@ -1,4 +1,4 @@
-//! Reads the records that combine pre-aggregates: one by one, or a block of decoded ones.
+//! Reads the records that combine pre-aggregates, individually or as a decoded block.
 
 use std::borrow::Cow;
 
@@ -28,17 +28,17 @@ pub struct Folding<'p> {
     pub arguments: &'p Arguments,
 }
 
-/// All that combine needs of the records of a block.
+/// The event times, groups and aggregate arguments that combine needs from a block of records.
 pub struct Readings<'c> {
     pub block: Block<'c>,
-    /// If the times follow a clock, they are still to be raised to the earliest one possible.
+    /// The event times. The caller must still raise clock-based ones to the earliest allowed time.
     pub times: Vec<i64>,
     pub groups: Vec<Column<'c>>,
     pub arguments: ArgumentColumns<'c>,
 }
 
 impl Plan {
-    /// `None` if the input's records are sent as events.
+    /// The pre-aggregation of input `number`; `None` if its records are sent as events.
     #[inline]
     pub fn folding(&self, number: usize) -> Option<Folding<'_>> {
         let Some(inputs) = self.event_inputs() else {
@@ -73,7 +73,7 @@ impl Plan {
 }
 
 impl Folding<'_> {
-    /// `value` stands for the record's own.
+    /// Decodes a record into `row`, reading `value` instead of the record's own value.
     #[inline]
     pub fn decode<'a>(
         &self,
@@ -92,7 +92,7 @@ impl Folding<'_> {
         Ok(())
     }
 
-    /// Filters a decoded record, and appends its group.
+    /// Filters a decoded record, and appends its encoded group key to `group`.
     #[inline]
     pub fn read(
         &self,
@@ -165,7 +165,7 @@ impl Folding<'_> {
 }
 
 impl Readings<'_> {
-    /// Replaces `group` by the canonical bytes of a record's group.
+    /// Overwrites `group` with the canonical encoding of the group of the record at `at`.
     #[inline]
     pub fn encode_group(&self, at: usize, group: &mut Vec<u8>) {
         group.clear();

@@ -1,4 +1,4 @@
-//! The properties of a plan that decide how it counts its history: the records stored at its start.
+//! Plan properties that determine how a job handles its history: the records stored at its start.
 
 use streamgauge_aggregates::window::WindowAssigner;
 use streamgauge_common::timestamp::TimeReading;
@@ -13,13 +13,13 @@ use crate::tree::Kind;
 /// Where the event times of an input can be found without decoding its records.
 pub enum PlainTime<'p> {
     Timestamp,
-    /// In the member with this name of a JSON object.
+    /// In the named member of the record's JSON object.
     Member(&'p str, &'p TimeReading),
 }
 
 impl Plan {
-    /// True if none of the records that are stored when the job begins is late, in any order. A
-    /// declared bound on out-of-orderness keeps Flink's meaning instead.
+    /// True if the records already stored when the job starts are never late, whatever their order.
+    /// A job that declares an out-of-orderness bound follows Flink's semantics instead.
     pub fn holds_history(&self) -> bool {
         let mut times = self.inputs().into_iter().filter_map(|(_, time)| time);
         !self.declares_disorder
@@ -51,7 +51,7 @@ impl Plan {
         waits && !self.event_time.follows_clock()
     }
 
-    /// False if the job has no results while its watermark stands still.
+    /// False if the job emits no results until its watermark advances.
     pub fn writes_before_watermark(&self) -> bool {
         self.writes_rows() || !self.frees_state_by_watermark()
     }
@@ -72,8 +72,8 @@ impl Plan {
             })
     }
 
-    /// True if the partials that combine has sent bound the state until the watermark moves, and
-    /// the results are the same whenever it does.
+    /// True if, while the watermark is held back, state is bounded by the partials that combine has
+    /// sent, and the results do not depend on when the watermark advances.
     pub fn keeps_only_partials(&self) -> bool {
         let expires =
             |kind: &Kind| matches!(kind, Kind::Aggregate(it) if it.time_to_live_ms.is_some());
@@ -96,7 +96,7 @@ impl Plan {
         nodes.map(|node| &node.kind)
     }
 
-    /// `None` if only decoding gives the event times of this source partition.
+    /// Where to find this source partition's event times; `None` if that requires decoding.
     pub fn plain_time(&self, source: i32) -> Option<PlainTime<'_>> {
         let (tree, number) = (self.tree.as_ref()?, split_source(source).0);
         let (input, scan) = (tree.inputs.get(number)?, tree.scans.get(number)?);
@@ -123,7 +123,7 @@ impl Plan {
             && !input.rows.may_split()
             && reading.reads_texts_as_usual()
             && !tables.any(|table| table.schema.type_at(path).converts())
-            // Other characters have escapes that the search for the name does not know.
+            // Exclude characters that JSON may escape: the search for the name ignores escapes.
             && (name.bytes()).all(|byte| byte.is_ascii_graphic() && !b"\"\\/".contains(&byte));
         is_plain.then_some(PlainTime::Member(name, reading))
     }

@@ -1,4 +1,4 @@
-//! What combine and merge ask of a plan: from records to rows, and from accumulators to results.
+//! The plan methods that combine and merge call: records to rows, and accumulators to results.
 
 use std::borrow::Cow;
 
@@ -22,20 +22,20 @@ use crate::row_id::replaced_row;
 /// each record of a batch.
 #[derive(Debug, Default)]
 pub struct Scratch<'a> {
-    /// The arguments that are more than a field.
+    /// The values of the aggregate arguments that are not plain fields.
     computed: Vec<Value<'static>>,
     /// See [`Plan::argument_bytes`].
     argument_bytes: usize,
     position: Position,
-    /// With `unnest`: how many rows of the record were read before.
+    /// With `unnest`: the number of rows already read from the current record.
     index: i64,
     decoded: events::Scratch<'a>,
-    /// The record as alert rules see it.
+    /// The record as decoded for the filters of alert rules.
     event: Option<Box<Row<'a>>>,
 }
 
 impl<'a> Scratch<'a> {
-    /// The scratch for the next batch. It keeps what the job has learned about its records.
+    /// Reuses the buffers for the next batch, keeping the decoder's hints about the records.
     pub fn reuse<'b>(self) -> Scratch<'b> {
         Scratch {
             decoded: self.decoded.reuse(),
@@ -44,12 +44,12 @@ impl<'a> Scratch<'a> {
         }
     }
 
-    /// Says that the next row is this one among those of its record.
+    /// Sets the index of the next row among the rows of its record.
     pub fn set_element(&mut self, element: usize) {
         self.decoded.element = element;
     }
 
-    /// Shows the bytes that the next records are parts of. This only makes decoding faster.
+    /// Sets the batch buffer that contains the next records. This only speeds up decoding.
     pub fn begin_batch(&mut self, records: &'a [u8]) {
         if self.decoded.rows.is_empty() {
             self.decoded.rows.push(Row::new());
@@ -79,13 +79,13 @@ impl Plan {
     /// `None` means never.
     #[inline]
     pub fn idle_timeout_ms(&self) -> Option<i64> {
-        // The job that makes the results says how far they are complete.
+        // Clock time needs no timeout, nor do rules: their source job reports its progress.
         let is_told = self.event_time.follows_clock() || self.rules.is_some();
         (!is_told && self.reports_by_clock()).then_some(self.idle_timeout_ms)
     }
 
-    /// False if the idle timeout never ends, so that windows wait for the watermark even while all
-    /// source partitions are quiet.
+    /// False if the idle timeout is effectively infinite, so that windows wait for the watermark
+    /// even while all source partitions are idle.
     #[inline]
     pub fn reports_by_clock(&self) -> bool {
         const THOUSAND_YEARS_MS: i64 = 365_000 * 86_400_000;
@@ -101,8 +101,8 @@ impl Plan {
         input.is_some_and(|input| input.is_table)
     }
 
-    /// The number of lookups whose tables the rows of a partition make up; 0 for a stream. The
-    /// partitions with the highest number are read first.
+    /// The number of nested lookups whose table side contains this partition; 0 for a stream. The
+    /// partitions with the highest depth are read first.
     pub fn lookup_depth(&self, source_partition: i32) -> usize {
         let of_tree = self
             .tree
@@ -111,8 +111,8 @@ impl Plan {
         of_tree.unwrap_or_else(|| self.is_table(source_partition).into())
     }
 
-    /// True if records travel to merge one by one. Combine then does not know their windows, and
-    /// waits for the time that merge names.
+    /// True if records go to merge individually, without pre-aggregation. Combine then cannot
+    /// determine their windows, and waits for the time that merge specifies.
     pub fn sends_events(&self) -> bool {
         self.flow.is_some()
             || self.latest.is_some()
@@ -132,19 +132,20 @@ impl Plan {
         self.key == ResultKey::Group
     }
 
-    /// A record is late if its window was over at this time, given the watermark when it arrived.
+    /// Returns the lateness threshold for a record that arrives at `watermark`. The record is late
+    /// if its window has ended by then.
     #[inline]
     pub fn late_at(&self, watermark: i64) -> i64 {
         watermark.saturating_sub(self.allowed_lateness_ms)
     }
 
-    /// True if late records are to be kept whole, not only counted.
+    /// True if late records are written to a topic, not just counted.
     #[inline]
     pub fn keeps_late_records(&self) -> bool {
         self.late_topic.is_some()
     }
 
-    /// True if records that cannot be read are to be kept whole, not only counted.
+    /// True if unreadable records are written to a dead-letter topic, not just counted.
     #[inline]
     pub fn keeps_dead_letters(&self) -> bool {
         self.dead_letter_topic.is_some()
@@ -157,9 +158,9 @@ impl Plan {
             .is_some_and(Rows::may_split)
     }
 
-    /// The rows of a record that has a list or several lines. [`Plan::read`] then takes each of
-    /// them in place of the record's value, all with the same fresh scratch. The keys are those of
-    /// the first rows, if these have their own.
+    /// Splits a record that holds a list or several lines into rows. Pass each row to
+    /// [`Plan::read`] as the record's value, all with the same fresh scratch. Also returns the keys
+    /// of the leading rows, if they have their own.
     #[inline]
     pub fn split_with_keys<'a>(
         &self,
@@ -170,8 +171,8 @@ impl Plan {
         rows.map_or((Split::Whole, Vec::new()), |rows| rows.split(record))
     }
 
-    /// False if other brokers cannot fold the job's records, since they would have to send nearly
-    /// all of them on.
+    /// False if pre-aggregation on other brokers is useless, because they would have to forward
+    /// nearly all records.
     #[inline]
     pub fn may_delegate(&self) -> bool {
         let mut inputs = self.event_inputs().into_iter().flatten();
@@ -184,8 +185,8 @@ impl Plan {
     /// Everything is checked here: a value that an aggregate cannot take makes the record
     /// [`Reading::Bad`].
     ///
-    /// `earliest_ms` is the first instant after the partition's watermark. A job whose event times
-    /// follow the order of the records gives none before it.
+    /// `earliest_ms` is the first instant after the partition's watermark. If event times follow
+    /// the order of the records, none is earlier than that.
     pub fn read<'a>(
         &self,
         source_partition: i32,
@@ -201,8 +202,8 @@ impl Plan {
             })
     }
 
-    /// The event time and the group of the record that was last read, as far as it tells them
-    /// although it is unreadable.
+    /// Recovers the event time and the group of the last record read, as far as possible, if that
+    /// record was unreadable.
     #[inline]
     pub fn trace(&self, scratch: &Scratch<'_>) -> (Option<i64>, Option<Vec<u8>>) {
         let Some((input, row)) = scratch.decoded.decoded() else {
@@ -222,12 +223,12 @@ impl Plan {
             }
             is_named.then_some(group)
         });
-        // The record's bad values were counted when it was read.
+        // Discard the counts: the record's bad values were counted when it was read.
         row.take_counts();
         (time.ok(), group)
     }
 
-    /// The columns of a group that [`Plan::read`] has given, as a JSON object.
+    /// Formats a group key from [`Plan::read`] as a JSON object of its columns.
     pub fn group_columns(&self, source_partition: i32, mut group: &[u8]) -> Option<String> {
         let mut members = Vec::new();
         for column in self.folding(split_source(source_partition).0)?.group_by {
@@ -240,13 +241,13 @@ impl Plan {
         Some(format!("{{{}}}", members.join(",")))
     }
 
-    /// True if an aggregate has left out a bad value of the record that was last read.
+    /// True if an aggregate skipped a bad value in the last record read. Resets the count.
     #[inline]
     pub fn take_left_out(&self, scratch: &Scratch<'_>) -> bool {
         (scratch.decoded.decoded()).is_some_and(|(_, row)| row.left_out.take() > 0)
     }
 
-    /// Notes which fields the record had that was last read into `scratch`.
+    /// Records in `observed` which fields the last record read into `scratch` had.
     #[inline]
     pub fn observe(&self, scratch: &Scratch<'_>, observed: &mut Observed) {
         if let Some((input, row)) = scratch.decoded.decoded() {
@@ -267,7 +268,7 @@ impl Plan {
         }
     }
 
-    /// The bytes of the texts that the aggregates take from the record that was read last.
+    /// The size in bytes of the strings that the aggregates take from the last record read.
     pub fn argument_bytes(&self, scratch: &Scratch<'_>) -> usize {
         scratch.argument_bytes
     }
@@ -278,8 +279,8 @@ impl Plan {
         self.arguments.places()
     }
 
-    /// Adds the record that was last read into `scratch` to a row of combine, which has the places
-    /// that [`Plan::places`] gives.
+    /// Adds the last record read into `scratch` to a row of combine's partial aggregates, laid out
+    /// by [`Plan::places`].
     #[inline]
     pub fn add_to_row(&self, scratch: &Scratch<'_>, row: &mut RowState<'_>) {
         if let Some((arguments, record)) = self.arguments_of(scratch) {
@@ -287,9 +288,9 @@ impl Plan {
         }
     }
 
-    /// Appends the group as the key of its results has it. The hash of these bytes chooses the
-    /// group's internal partition, which has the same number as the derived topic's partition. So
-    /// all results of a group are in one partition.
+    /// Appends the group as the JSON object used in result keys. Its hash selects the group's
+    /// internal partition, which has the same number as the derived topic's partition. So all
+    /// results of a group are in one partition.
     #[inline]
     pub fn write_group_key(&self, group: &[u8], out: &mut String) {
         out.push('{');
@@ -297,20 +298,20 @@ impl Plan {
         out.push('}');
     }
 
-    /// [`Plan::write_group_key`] for a single group.
+    /// Like [`Plan::write_group_key`], but returns a new string.
     pub fn group_key(&self, group: &[u8]) -> String {
         let mut key = String::with_capacity(group.len() + 64);
         self.write_group_key(group, &mut key);
         key
     }
 
-    /// [`Plan::write_result_key`] for a single result.
+    /// Like [`Plan::write_result_key`], but allocates its own buffer.
     pub fn result_key(&self, group_key: String, window: Window) -> Vec<u8> {
         self.write_result_key(&group_key, window, &mut ResultText::default())
             .to_vec()
     }
 
-    /// [`Plan::write_result_value`] for a single result.
+    /// Like [`Plan::write_result_value`], but allocates its own buffer.
     pub fn result_value(
         &self,
         group: &[u8],
@@ -333,7 +334,7 @@ impl Plan {
         }
     }
 
-    /// Decodes a sample, and passes on each of its rows with the number of its input.
+    /// Decodes a sample, and calls `visit` with its input number and each of its rows.
     pub fn visit_rows(&self, sample: &Sample, mut visit: impl FnMut(usize, &Row<'_>)) {
         let (input, value) = (sample.input(), self.value_of(sample));
         let record = RecordInput {
@@ -384,7 +385,7 @@ impl Plan {
             Some(ref rules) if rules.filter_out(record, inputs.event.get_or_insert_default()) => {
                 return Ok(Reading::left_out(Some(earliest_ms)));
             }
-            // A result that was taken back has no value, but its key names the group as well.
+            // A retracted result has no value, but its key also contains the group columns.
             Some(_) => (record.value.or_else(|| replaced_row(record))).or(record.key),
         };
         folding.decode(partition, record, value, row)?;
@@ -409,7 +410,7 @@ impl Plan {
             offset: record.offset,
         };
         if folding.rows.unnests() {
-            // Rows of one record and time count in the order of their list.
+            // Include the index, so that a record's rows with equal times keep their list order.
             inputs.position.offset = record.offset.wrapping_mul(ROWS_MAX as i64) + inputs.index;
             inputs.index += 1;
         }

@@ -1,4 +1,4 @@
-//! The rules for the field `join` of a flat declaration. They keep its state bounded.
+//! Validates the `join` field of a flat declaration, so that the join's state stays bounded.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,11 @@ use streamgauge_logical_plan::expression::Conjunct;
 use crate::events::{FlowCompiler, containment, naming};
 use crate::plan::Plan;
 
-/// How many windows of a join may hold the same record. The record is kept once for each.
+/// The maximum number of join windows that contain one record. It is stored once for each.
 const OVERLAP_MAX: i64 = 100;
 
-/// Returns the lines of [`super::Plan::state_text`] for the joins and for the filter after them.
+/// Validates the joins. Returns the lines of [`super::Plan::state_text`] for the joins and for the
+/// filter after them.
 pub(super) fn check_joins(
     declaration: &Declaration,
     compilation: &Compilation,
@@ -66,7 +67,7 @@ pub(super) fn check_joins(
     lines
 }
 
-/// The reason why these parts of `on` cannot join the input with this number.
+/// Returns the reason if the conjuncts of `on` are not a valid condition for joining `input`.
 fn why_not_on(
     parts: &[Conjunct],
     naming: &Naming,
@@ -84,7 +85,7 @@ fn why_not_on(
         left.last().is_some_and(|last| *last < input) && right.iter().eq([&input])
     };
     let mut equalities = parts.iter().filter_map(|part| part.sides.as_ref());
-    // A window is a key, too.
+    // A window join needs no equality: the window serves as its key.
     let has_key = has_range
         || join.within == Within::SameWindow
         || equalities.any(|(one, other)| {
@@ -102,7 +103,7 @@ fn why_not_on(
     })
 }
 
-/// The field that makes a join impossible, and the reason.
+/// Validates a join. Returns the offending field and the reason if it is invalid.
 fn why_not(
     declaration: &Declaration,
     naming: &Naming,
@@ -163,7 +164,7 @@ fn why_not(
 }
 
 impl Plan {
-    /// True if combine can do lookups of this job.
+    /// True if the job has lookup joins that can run in combine.
     pub fn has_broadcast_joins(&self) -> bool {
         (self.tree.as_ref()).is_some_and(|tree| !tree.broadcasts.is_empty())
     }

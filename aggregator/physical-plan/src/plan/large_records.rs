@@ -1,7 +1,7 @@
 //! The working memory for evaluating a large record.
 //!
-//! The bounds on rows apply only once a field has been copied, and a record can have hundreds of
-//! megabytes. Fields that the plan does not read are skipped without a copy.
+//! The row size limits apply only after a field has been copied, and a record can be hundreds of
+//! megabytes long. Fields that the plan does not read are skipped without a copy.
 
 use streamgauge_protocol::batch::BatchRecords;
 use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
@@ -10,12 +10,12 @@ use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage};
 use super::Plan;
 use crate::events::split_source;
 
-/// A field is unescaped, and then written to a row, whose buffer grows by doubling.
+/// The copies of a field: one to unescape it, and two for the row buffer, which doubles.
 const COPIES: usize = 3;
 
 impl Plan {
-    /// Reserves, without waiting, for the copies that are made of a piece of a source batch. The
-    /// caller has `held_bytes` of the budget already.
+    /// Reserves memory, without waiting, for the field copies made while reading `piece`. The
+    /// caller already holds `held_bytes` of the budget.
     pub fn reserve_for_copies(
         &self,
         source: i32,
@@ -26,7 +26,7 @@ impl Plan {
             return Ok(BUDGET.nothing());
         }
         let input = split_source(source).0;
-        // A record that is passed on whole is measured before it is copied.
+        // Count only the fields read if a record is forwarded whole: its size is checked first.
         let passes_on = self.selection().is_some_and(|it| it.value.is_empty());
         let reads_fields = passes_on || self.wanted_of(input).is_some();
         let decoder = self.decoders().get(input).copied();

@@ -1,5 +1,5 @@
-//! Decides whether late records revise a plan's results, and how long it waits for the first ones.
-//! `stream/merge/floor.rs` has the mechanism.
+//! Decides whether late records revise a plan's results, and how long the plan waits before it
+//! emits the first results. `stream/merge/floor.rs` has the mechanism.
 
 use streamgauge_aggregates::emission::Emission;
 use streamgauge_aggregates::window::WindowAssigner;
@@ -14,12 +14,12 @@ use crate::upserts::{UpsertKey, Upserts};
 pub const DEFAULT_BOUND_MS: i64 = 5_000;
 
 impl Plan {
-    /// Call this once the plan has its tree.
+    /// Sets how the plan handles late records. Must be called after `tree` is set.
     pub(super) fn choose_lateness(&mut self, declaration: &Declaration) {
         let (bindings, lateness) = (&declaration.bindings, declaration.lateness);
         let is_written = lateness == DeclaredLateness::Auto && (!self.is_table || self.is_nested());
         self.revises_rows = declaration.revises_rows();
-        // By a clock, no record is late.
+        // With clock-based event time, no record is late, so no floor is needed.
         self.has_floor = (bindings.auto_lateness || is_written)
             && !self.event_time.follows_clock()
             && self.allowed_lateness_ms == 0
@@ -31,25 +31,26 @@ impl Plan {
         }
     }
 
-    /// True if closed windows are kept down to a floor, which combine sets. The floor then takes
-    /// the place of [`Plan::late_at`]. The same for the whole life of a version.
+    /// True if closed windows are kept until they fall below a floor (a cleanup time) that combine
+    /// sets. The floor then replaces [`Plan::late_at`]. This never changes for a version.
     pub fn has_floor(&self) -> bool {
         self.has_floor
     }
 
-    /// False also if a version has been changed to `allowed_lateness: 0s`. It keeps the format of
-    /// its state, its floor follows the watermark, and all state counts towards the limits.
+    /// True if the job has a floor and no declared lateness. A version changed to
+    /// `allowed_lateness: 0s` keeps its state format, but its floor follows the watermark, and all
+    /// state counts towards the limits.
     pub fn keeps_closed_windows(&self) -> bool {
         self.has_floor && !self.declares_lateness
     }
 
-    /// True if the results of other windows are kept in blocks by time, and not by their keys.
+    /// True if the window results that the job reads are stored in blocks by time, not by key.
     pub fn packs_results(&self) -> bool {
         self.packs_results
     }
 
     /// True for a rollup that [packs](Plan::packs_results) its source's results. Their timestamps
-    /// must tell their windows, and no window may depend on others.
+    /// must identify their windows, and no window may depend on others.
     pub fn packs_upserts(&self) -> bool {
         let is_timed = |it: Upserts| it.key == UpsertKey::KeyAndTimestamp && it.lag_ms.is_some();
         self.packs_results
@@ -71,15 +72,15 @@ impl Plan {
             || self.keeps_latest_only()
     }
 
-    /// True if a late record needs state that the watermark would end.
+    /// True if late records need state that the watermark would otherwise expire.
     pub fn needs_floor(&self) -> bool {
         self.tree.as_deref().is_some_and(Tree::expires_by_time)
             && !self.event_time.follows_clock()
             && !self.has_legacy_planner
     }
 
-    /// True if only lookups wait for the watermark, and a late row would revise them. They then run
-    /// as soon as all topics have been read to their ends.
+    /// True if only lookups wait for the watermark, and late rows can revise their results. The
+    /// lookups then run as soon as all topics have been read to their ends.
     pub fn looks_up_at_once(&self) -> bool {
         !self.declares_bound()
             && !matches!(self.emission, Emission::Every(_))
@@ -96,7 +97,8 @@ impl Plan {
         self.tree.as_ref().is_some_and(|tree| tree.has_row_ids)
     }
 
-    /// True if a new version waits for [`DEFAULT_BOUND_MS`]. The results of a job are in order.
+    /// True if a new version uses [`DEFAULT_BOUND_MS`] as its out-of-orderness bound. A job that
+    /// reads only other jobs' results does not, since those are in order.
     pub fn defaults_to_bound(&self) -> bool {
         let sorts = |tree: &Tree| {
             let is_sort = |it: &Node| matches!(it.kind, Kind::Match(_)) || tree.sorts(it);
@@ -112,15 +114,15 @@ impl Plan {
     /// The name of an operator whose results a late record cannot correct.
     pub fn final_operator(&self) -> Option<&'static str> {
         let tree = self.tree.as_ref()?;
-        // The outermost operator is the one that the author has written.
+        // Search from the outermost operator, which is the one that the user wrote.
         tree.nodes
             .iter()
             .rev()
             .find_map(|node| tree.obstacle(node, self.revises_rows))
     }
 
-    /// The operator that makes the job drop late records, unless the job has asked for that. A
-    /// query with `CURRENT_WATERMARK` has, since its results depend on the order of arrival.
+    /// The operator that makes the job drop late records, unless the user has opted into that.
+    /// `CURRENT_WATERMARK` counts as opting in, since its results depend on arrival order.
     pub fn undeclared_final_operator(&self) -> Option<&'static str> {
         let is_declared = self.declares_lateness || self.reads_watermark();
         self.final_operator()
@@ -135,20 +137,20 @@ impl Plan {
         })
     }
 
-    /// True if the job has `time.max_out_of_orderness`, a WATERMARK or a duration of lateness.
+    /// True if the job declares `time.max_out_of_orderness`, a WATERMARK or a lateness duration.
     pub fn declares_bound(&self) -> bool {
         let has_bound = self.max_out_of_orderness_ms > 0 && !self.has_default_bound;
         self.declares_disorder || has_bound || self.declares_lateness
     }
 
-    /// True if a result may follow those of any later time.
+    /// True if a result may be written after results with arbitrarily later times.
     pub fn revises_closed_windows(&self) -> bool {
         self.has_floor || self.series.as_ref().is_some_and(|it| it.has_floor_upstream)
     }
 }
 
 impl Tree {
-    /// True if the watermark ends state that a late record would need.
+    /// True if the watermark expires state that a late record would need.
     fn expires_by_time(&self) -> bool {
         let is_timed = self.scans.iter().any(|it| it.waits || it.ends_with_window);
         let is_timed = is_timed || self.outermost_windows().is_some();
@@ -175,14 +177,15 @@ impl Tree {
         self.nodes.iter().any(is_lookup) && self.nodes.iter().all(needs_no_watermark)
     }
 
-    /// True if the node puts rows in the order of time for an operator that needs that.
+    /// True if the node sorts rows by time for an operator other than a lookup join.
     fn sorts(&self, node: &Node) -> bool {
         let parent = node.parent.and_then(|edge| self.nodes.get(edge.node));
         let is_of_lookup = parent.is_some_and(|it| matches!(it.kind, Kind::Join(_)));
         matches!(node.kind, Kind::Sort(_)) && !is_of_lookup
     }
 
-    /// Versions from before level 35 have no `revises_rows`.
+    /// Describes the node if late records cannot revise its results. `revises_rows` is false for
+    /// versions from before level 35.
     fn obstacle(&self, node: &Node, revises_rows: bool) -> Option<&'static str> {
         const FINAL: &str = "windows below an operator that needs final rows";
         let of_windows = |windows: &WindowAssigner| {
@@ -228,7 +231,7 @@ impl Tree {
 }
 
 impl Plan {
-    /// True if an operator goes by the watermark.
+    /// True if records can be late, because some operator depends on the watermark.
     pub fn can_be_late(&self) -> bool {
         let mut scans = self.tree.iter().flat_map(|tree| &tree.scans);
         scans.any(|scan| scan.waits) || self.flow.is_some() || self.has_window_aggregate()

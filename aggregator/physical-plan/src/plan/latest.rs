@@ -1,5 +1,5 @@
-//! The step `Latest`, as far as combine needs it: which earlier records of an upsert topic a record
-//! replaces. `stream/operators/revised` has the state.
+//! Combine's part of the `Latest` step: determines which earlier records of an upsert topic a
+//! record replaces. The state is in `stream/operators/revised`.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ pub struct Latest {
 }
 
 impl Plan {
-    /// True for aggregations of one topic, and for filters that keep the keys of their records.
+    /// True if the plan can read upserts: it aggregates one topic, or filters and keeps the keys.
     pub fn can_take_upserts(&self) -> bool {
         let is_whole = || self.rows(0).is_some_and(|rows| !rows.may_split());
-        // A query that only looks nested has the same operators as a flat one.
+        // Accept a nested query that compiles to the same operators as a flat one.
         let is_plain = |tree: &Arc<Tree>| {
             tree.has_one_topic && (tree.selection.is_some() || tree.is_plain_window())
         };
@@ -41,7 +41,7 @@ impl Plan {
         }
     }
 
-    /// The plan that reads its source in this way, if it [can](Plan::can_take_upserts).
+    /// Makes the plan read its source as `upserts`, if it [can](Plan::can_take_upserts).
     pub fn with_upserts(mut self, upserts: Option<Upserts>) -> Plan {
         self.latest = upserts.filter(|_| self.can_take_upserts()).map(|upserts| {
             let mut projection = Projection::default();
@@ -54,7 +54,7 @@ impl Plan {
             })
         });
         if self.latest.is_some() {
-            // Only now can the plan be laid out.
+            // Discard the stages: the layout depends on whether the source is read as upserts.
             self.stages = None;
         }
         self
@@ -67,7 +67,7 @@ impl Plan {
 }
 
 impl Latest {
-    /// If the record says that it revises a result: the start of its window.
+    /// If the record revises an earlier result, returns the start of its window.
     pub fn revised_from(&self, record: &RecordRef<'_>) -> Option<i64> {
         let mut row = Row::new();
         self.decoder
@@ -83,7 +83,8 @@ impl Latest {
         Some(start.unwrap_or(record.timestamp))
     }
 
-    /// The record replaces those of its key whose timestamps lie between this time and its own.
+    /// Returns a time such that the record replaces those of its key with timestamps between that
+    /// time and its own.
     pub fn replaces_from(&self, record: &RecordRef<'_>) -> i64 {
         let of_session = match self.upserts.key {
             UpsertKey::Session => self.revised_from(record),

@@ -13,7 +13,7 @@ use super::joins::check_joins;
 use super::{Aggregation, EventTime, Plan, formats, state_text, windows};
 use crate::events::{Flow, Grouping, naming};
 
-/// `declaration` is a flat one.
+/// True if this flat declaration is a join or a pattern that uses the legacy planner.
 pub(super) fn is_chain(declaration: &Declaration) -> bool {
     let keeps_records = !declaration.join.is_empty() || declaration.pattern.is_some();
     declaration.has_legacy_planner() && keeps_records

@@ -1,4 +1,4 @@
-//! Traces the columns of results back to the fields of records, and lost records on to results.
+//! Traces result columns back to source fields, and lost records forward to affected results.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use streamgauge_logical_plan::logical::{Firing, JoinBound, WINDOW_COLUMNS};
 use super::{Aggregate, EventTime, Plan, ResultSource};
 use crate::tree::{Kind, Node as TreeNode};
 
-/// Losses are marked in multiples of this, so that a job without windows has few ranges.
+/// The granularity of loss ranges, which keeps them few for a job without windows.
 const MARKED_MS_MIN: i64 = 1_000;
 
 /// The aggregates and expressions from which some result columns are computed.
@@ -59,16 +59,16 @@ impl Plan {
         lineage
     }
 
-    /// True if the column in this slot is NULL only if the group's records give no value.
+    /// True if the column in `slot` can be NULL only when the group's records supply no value.
     pub(crate) fn is_unconditional(&self, slot: usize) -> bool {
         let Lineage {
             aggregates,
             expressions,
         } = self.lineage(vec![slot]);
-        // The expressions of a view are over other rows than its results.
+        // A series view's expressions cannot be traced: they read other rows than its results.
         let is_traced =
             !aggregates.is_empty() && (expressions.is_empty() || !self.is_series_view());
-        // A sum or a rate is 0 while its group is idle.
+        // Dividing by a sum or a rate can give NULL, since it is 0 while its group is idle.
         let divisors = self.lineage(
             expressions
                 .iter()
@@ -115,7 +115,7 @@ impl Plan {
         )
     }
 
-    /// The other windows that state links to these ones, as a counter's previous reading does.
+    /// The windows that depend on `affected` through state, such as a counter's previous reading.
     pub fn dependent_windows(&self, affected: &Incomplete) -> Incomplete {
         let nodes = self.tree.iter().flat_map(|it| &it.nodes);
         let reaches = nodes.filter_map(|node| self.reach_of(node));
@@ -138,12 +138,12 @@ impl Plan {
             Kind::Aggregate(it) if node.functions.iter().any(|it| it.is_counter()) => {
                 (0, horizon_ms(it.windows.as_ref()?)?)
             }
-            // A session's row has the time of its end. The job adds the length of the sessions.
+            // A session's row is timestamped at its end. The job adds the session length itself.
             Kind::Aggregate(it) if !it.is_root && it.firing != Firing::Continuous => (
                 0,
                 it.windows.as_ref().filter(|it| it.is_session())?.reach_ms(),
             ),
-            // A row of a table has the time of its latest change.
+            // A table row is timestamped at its latest change, which can be long after the loss.
             Kind::Aggregate(it)
                 if it.firing == Firing::Continuous && self.waits_for_event_time() =>
             {
@@ -167,7 +167,7 @@ impl Plan {
         })
     }
 
-    /// The spans of the windows that would have had records of these event times.
+    /// The spans of the windows that contain the event times in `lost`.
     pub fn affected_windows(&self, lost: &Incomplete) -> Incomplete {
         lost.map(|range| self.affected_span(range))
     }

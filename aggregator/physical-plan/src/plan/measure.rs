@@ -1,10 +1,10 @@
-//! How the results of several windows or groups give the value that the query would have over all
-//! their records.
+//! Combines the results of several windows or groups into the value that the query would give over
+//! all their records.
 //!
 //! A column is a [`Formula`] over aggregates. Its [`Recipe`] is that formula with each aggregate,
-//! or a larger part, replaced by a column that has it and can be folded. So `errors / requests`
-//! divides two sums of columns. Where the columns lack a dividend, the quotient is weighted by its
-//! divisor. The count of an average (`counts.rs`) is a further column.
+//! or a larger subexpression, replaced by a foldable column that holds it. So `errors / requests`
+//! divides two sums of columns. If no column holds the dividend, the quotient is weighted by its
+//! divisor. The count of an average (`counts.rs`) is an additional column.
 
 use streamgauge_aggregates::accumulator::{AggregateFunction, empty_row};
 use streamgauge_aggregates::window::WindowAssigner;
@@ -24,13 +24,13 @@ pub struct Measures<'p> {
     formulas: Vec<Formula>,
 }
 
-/// Computes a column for several results.
+/// A formula that computes one column's combined value over several results.
 #[derive(Clone, Debug, Default)]
 pub struct Recipe {
     pub parts: Vec<RecipePart>,
     /// The equivalent fold; `None` for a mean, a ratio or any other expression.
     pub fold: Option<Fold>,
-    /// Tells readers why the value may differ from the query's.
+    /// A note for users on why the value may differ from the query's.
     pub caveat: Option<&'static str>,
     formula: Formula,
 }
@@ -40,12 +40,12 @@ pub struct Recipe {
 pub struct RecipePart {
     pub column: usize,
     pub fold: Fold,
-    /// The column by which each value is multiplied first.
+    /// The column by which each value is multiplied before it is folded.
     pub weight: Option<usize>,
 }
 
 impl Recipe {
-    /// Takes the value of each part. NaN stands for NULL.
+    /// Computes the combined value from the folded value of each part. NaN stands for NULL.
     pub fn value(&self, parts: &[f64]) -> f64 {
         self.formula.evaluate(parts)
     }
@@ -122,7 +122,7 @@ impl ResultColumns {
 }
 
 impl Measures<'_> {
-    /// For the groups of one window. `None` if the columns do not determine the value.
+    /// The recipe for a column across one window's groups; `None` if the columns do not suffice.
     pub fn over_groups(&self, column: usize) -> Option<Recipe> {
         let mut recipe = self.recipe(column, Across::GROUPS)?;
         let is_shared = |it: &Aggregated| it.rows.group_columns < self.plan.group_by.len();
@@ -132,7 +132,7 @@ impl Measures<'_> {
         Some(recipe)
     }
 
-    /// For several windows, of one group or of several.
+    /// The recipe for a column across several windows, of one or more groups.
     pub fn over_windows(&self, column: usize) -> Option<Recipe> {
         let (plan, formula) = (self.plan, self.formula(column));
         let is_session = plan.window.is_session();
@@ -142,7 +142,7 @@ impl Measures<'_> {
             adds_steps: self.counts_every_step(),
             adds_rates: false,
         };
-        // An expression such as `pages = 1` is about one session, and several are no longer one.
+        // An expression such as `pages = 1` describes one session, and is meaningless for several.
         if plan.writes_rows() || is_session && formula.folding(across).is_none() {
             return None;
         }
@@ -153,7 +153,7 @@ impl Measures<'_> {
         Some(recipe)
     }
 
-    /// True for an `increase` that misses the steps between windows.
+    /// True for an `increase` that omits the counter's growth between windows.
     pub fn misses_steps(&self, column: usize) -> bool {
         let call = self.formula(column).aggregate();
         call.is_some_and(|it| it.function == AggregateFunction::Increase)
@@ -207,8 +207,8 @@ impl Measures<'_> {
         self.formula(column).unit()
     }
 
-    /// The value that alert rules see in a window without records. `None` for NULL, and if a window
-    /// without a result may have had records.
+    /// The value that alert rules evaluate for an empty window. `None` if it is NULL, or if a
+    /// window without a result may have had records.
     pub fn without_records(&self, column: usize) -> Option<f64> {
         let plan = self.plan;
         if plan.results.having.is_some()
@@ -229,27 +229,28 @@ impl Measures<'_> {
         self.formulas.get(column).unwrap_or(&Formula::Unknown)
     }
 
-    /// True if each step of a counter belongs to a window, so that increases add up over time.
+    /// True if each increment of a counter falls in some window, so that increases add up over
+    /// time.
     fn counts_every_step(&self) -> bool {
         let windows = &self.plan.window;
         let next = windows.next_ending_after(0);
         let has_gaps = next.is_some_and(|next| windows.pane_at(next.start() - 1).is_none());
         let is_carried = !has_gaps && !matches!(windows, WindowAssigner::Steps(_));
-        // Only a job that carries readings into the next window looks back for them.
+        // A look-back shows that the job carries readings into the next window.
         is_carried && self.plan.look_back_ms() > 0
     }
 
-    /// Prefers an exact recipe, and then one that reads only the column itself.
+    /// Finds a recipe, preferring an exact one, and then one that reads only `column`.
     fn recipe(&self, column: usize, across: Across) -> Option<Recipe> {
         let formula = self.formula(column);
         let fold = formula.folding(across).and_then(|it| it.way.fold());
-        // Unlike `count(x)`, the count of an average leaves bad values out.
+        // Prefer the counts of averages: unlike `count(x)`, they exclude bad values.
         let shown = self.plan.results.columns.len();
         let others = (shown..self.formulas.len()).chain(0..shown.min(self.formulas.len()));
         let others = others.filter(|at| *at != column);
         let folded = [column].into_iter().chain(others).filter_map(|at| {
             let folding = self.formula(at).folding(across)?;
-            // Extremes may be texts or times, of which charts have no value.
+            // Skip other min and max columns: charts have no number for a string or a time.
             let is_extreme = matches!(folding.way.fold(), Some(Fold::Min | Fold::Max));
             (at == column || !is_extreme).then_some((at, folding))
         });
@@ -275,7 +276,7 @@ impl Measures<'_> {
         if let Formula::Number(_) = formula {
             return Some(formula.clone());
         }
-        // A column that is a multiple of the formula, and the factor that undoes that.
+        // Finds a column that is a multiple of `wanted`, and the factor that converts it back.
         let find = |wanted: &Formula| {
             let (core, factor) = wanted.unscaled();
             columns.iter().find_map(|(at, folding)| {

@@ -1,4 +1,4 @@
-//! A declaration compiled into what runs: the fields to read, the filter, the group key, the
+//! The executable form of a declaration: the fields to read, the filter, the group key, the
 //! aggregates and the windows.
 //!
 //! Combine and merge run a plan. Results are JSON. The key is an object of the
@@ -90,22 +90,22 @@ pub struct Plan {
     pub partitions: Option<i32>,
     pub source: Source,
     pub decoder: Decoder,
-    /// The runtime puts here the schemas for which combine stops.
+    /// The schemas that the runtime has fetched. Combine pauses when it needs a missing one.
     pub schemas: Schemas,
-    /// If set, the runtime turns each result into Avro with this.
+    /// If set, the encoder with which the runtime converts each result to Avro.
     pub avro: Option<Arc<AvroResults>>,
-    /// If set, merge converts each result with this.
+    /// If set, the declared target columns, to whose types merge converts each result.
     pub target: Option<Target>,
-    /// The positions of the averages whose results have their counts in [`COUNTS_HEADER`].
+    /// The indexes of the averages whose counts are written to [`COUNTS_HEADER`].
     pub counted_averages: Vec<usize>,
-    /// False for a table that a record without a timestamp can count in.
+    /// False for a table that needs no event time, so records without a timestamp count too.
     uses_time: bool,
     /// The `where` of a plain window or table.
     pub predicate: Option<Expression>,
     pub group_by: Vec<GroupColumn>,
     pub aggregates: Vec<Aggregate>,
     pub results: ResultColumns,
-    /// Single milliseconds if the job has no windows.
+    /// The job's windows. A job without windows has tumbling windows of 1 ms.
     pub window: WindowAssigner,
     pub event_time: EventTime,
     /// How far, in milliseconds, a record's event time may lie behind the latest one seen and still
@@ -115,12 +115,12 @@ pub struct Plan {
     /// How far, in milliseconds, a record's event time may be ahead of the broker's clock when the
     /// record is read.
     pub max_ahead_ms: i64,
-    /// How far the watermark may be ahead of that clock. Only tests with made-up times set it.
+    /// How far the watermark may be ahead of the broker's clock. Set only by tests.
     pub clock_lead_ms: i64,
     /// How long after the end of a window, in event time, its records still count. The same for the
     /// whole life of a job, because merge must classify a replay as it did the first time.
     pub allowed_lateness_ms: i64,
-    /// With a floor, `allowed_lateness_ms` is 0, because nothing waits for late records.
+    /// See `Plan::has_floor`. If set, `allowed_lateness_ms` is 0: nothing waits for late records.
     has_floor: bool,
     /// True if `allowed_lateness` is a duration.
     pub declares_lateness: bool,
@@ -151,7 +151,7 @@ pub struct Plan {
     pub series: Option<Arc<SeriesView>>,
     pub wording: Wording,
     is_table: bool,
-    /// The bounds of their windows that results have only in their keys.
+    /// The window bounds that appear only in the keys of results, not in their values.
     pub omitted_bounds: Vec<&'static str>,
     /// True if the job's watermark advances only when combine flushes, and not with each record.
     /// Flink's does so by default, and scripts that were written for it rely on that.
@@ -201,7 +201,7 @@ impl Plan {
         }
     }
 
-    /// The declaration's settings and the aggregation of its results, without operators.
+    /// Creates a plan with the declaration's settings and final aggregation, but no operators.
     fn new(
         declaration: &Declaration,
         aggregation: Option<Aggregation>,
@@ -275,7 +275,7 @@ impl Plan {
         })
     }
 
-    /// True if the bounds in the results do not tell their windows, and their timestamps must.
+    /// True if a result's window must be derived from its timestamp rather than its bounds.
     pub(crate) fn lacks_bounds(&self) -> bool {
         !self.omitted_bounds.is_empty() || self.has_local_bounds()
     }
@@ -289,13 +289,13 @@ impl Plan {
         self.has_legacy_planner
     }
 
-    /// How far a result may lie behind an earlier one of the same partition, by their timestamps,
-    /// in milliseconds. `source_disorder_ms` is the same for the job's source; 0 unless that has
-    /// results of another job.
+    /// How far, in milliseconds, a result's timestamp may lag behind that of an earlier result in
+    /// the same partition. `source_disorder_ms` is the same bound for the job's source; it is 0
+    /// unless the source holds another job's results.
     ///
-    /// A window is reported after one of its records has come, or after one of the group's for a
-    /// window without records. That record has moved the watermark, and windows that had ended long
-    /// enough before get no more records.
+    /// The bound exists because a window is emitted only after one of its records has arrived, or,
+    /// if it is empty, a record of its group. That record has advanced the watermark, so windows
+    /// that ended long enough before it receive no more records.
     pub fn result_disorder_ms(&self, source_disorder_ms: i64) -> i64 {
         let of_flow = self.flow.as_ref().map_or(0, |flow| flow.reach_ms());
         let of_flow = self.tree.as_ref().map_or(of_flow, |tree| tree.reach_ms());
@@ -332,8 +332,8 @@ impl Plan {
         }
     }
 
-    /// The fields that the job reads in the values of an input, each with the names on its path.
-    /// Empty unless the values themselves spell these paths.
+    /// The paths of the fields that the job reads from an input's values. Empty unless the field
+    /// names appear in the values themselves, as in JSON.
     pub fn fields(&self, input: usize) -> Vec<Vec<String>> {
         let scan = self.tree.as_ref().and_then(|tree| tree.scans.get(input));
         let has_names = self.inputs().get(input).is_some_and(|(source, _)| {
@@ -356,7 +356,7 @@ impl Plan {
         input.is_some_and(|it| it.rows.key.is_some())
     }
 
-    /// `None` for rules, whose plan reads its records itself.
+    /// The inputs of the flow or tree. `None` for alert rules, whose plan decodes records itself.
     pub fn event_inputs(&self) -> Option<&[Input]> {
         let of_flow = self.flow.as_ref().map(|flow| &flow.inputs[..]);
         of_flow.or(self.tree.as_ref().map(|tree| &tree.inputs[..]))
@@ -380,7 +380,7 @@ impl Plan {
         }
     }
 
-    /// The names of [`Plan::inputs`].
+    /// The topic names of [`Plan::inputs`].
     pub fn source_topics(&self) -> Vec<&str> {
         self.inputs()
             .into_iter()
@@ -388,7 +388,7 @@ impl Plan {
             .collect()
     }
 
-    /// The topics whose records have the end of a window as event time, if another job makes them.
+    /// The source topics whose event time is a window's end, provided another job writes them.
     pub fn chained_topics(&self) -> impl Iterator<Item = &str> {
         let inputs = self.inputs().into_iter();
         inputs.filter_map(|(source, time)| time?.is_end_of_result().then_some(&*source.topic))
@@ -403,12 +403,12 @@ impl Plan {
         }
     }
 
-    /// Set if combine computes the result of each record.
+    /// The compiled `select` and `key`, if combine computes the result of each record.
     pub fn selection(&self) -> Option<&Selection> {
         self.tree.as_ref()?.selection.as_ref()
     }
 
-    /// True if the declaration's fields cannot hold the query.
+    /// True if the query cannot be expressed by the fields of a flat declaration.
     pub fn is_nested(&self) -> bool {
         self.tree.as_ref().is_some_and(|tree| !tree.is_flat)
     }
@@ -424,7 +424,7 @@ impl Plan {
         self.is_table || updates && self.writes_records()
     }
 
-    /// How long after the watermark has passed a time the job may still write results of that time.
+    /// How far the timestamp of a new result may lag behind the watermark.
     pub fn result_delay_ms(&self) -> i64 {
         let of_flow = self.flow.as_ref().map_or(0, |flow| flow.result_delay_ms());
         self.tree
@@ -438,9 +438,10 @@ impl Plan {
         self.tree.as_ref().is_some_and(|tree| tree.is_stateless())
     }
 
-    /// True if combine knows the partition of a record's results. Otherwise the job has a single
-    /// internal partition, unless it [is copartitioned](Plan::is_copartitioned) or has a layout. A
-    /// rollup is not: a revision may move a row to another group, which a tombstone does not name.
+    /// True if combine can determine the partition of a record's results. Otherwise the job has a
+    /// single internal partition, unless it [is copartitioned](Plan::is_copartitioned) or has a
+    /// layout. False for a rollup: a revision may move a row to another group, and a tombstone does
+    /// not name the group.
     pub fn is_partitioned(&self) -> bool {
         match &self.flow {
             Some(flow) => flow.is_partitioned(),
@@ -449,8 +450,8 @@ impl Plan {
         }
     }
 
-    /// True if the job's operators can run in an internal partition for each derived one, because
-    /// their key is that of the results. They give the same results in a single internal partition.
+    /// True if the job can run with one internal partition per derived partition, because its
+    /// operators are keyed by the result key. A single internal partition gives the same results.
     pub fn is_copartitioned(&self) -> bool {
         let of_flow = self
             .flow
@@ -460,15 +461,14 @@ impl Plan {
         self.latest.is_none() && (of_flow || of_tree)
     }
 
-    /// The meaning of the job's state, as text. Two plans with equal text can continue from each
-    /// other's state. The text is for comparing plans that one program has compiled; another
-    /// version may write it differently.
+    /// A textual description of the job's state. Two plans with equal text can continue from each
+    /// other's state. Compare only plans compiled by the same release, since the format may change.
     pub fn state_text(&self) -> &str {
         &self.state_text
     }
 }
 
-/// Single milliseconds if the job has no windows.
+/// The declared windows, or tumbling windows of 1 ms if none are declared. `None` if invalid.
 fn windows(declaration: &Declaration) -> Option<WindowAssigner> {
     match &declaration.window {
         Some(window) => window.assigner(),
@@ -476,14 +476,14 @@ fn windows(declaration: &Declaration) -> Option<WindowAssigner> {
     }
 }
 
-/// The internal log does not say whether a tree's aggregates wait for `emit.every`, so a replay
-/// under the other setting would give other results.
+/// The state text line for `emit.every`. The internal log does not record whether a tree's
+/// aggregates wait for it, so a replay under the other setting would give different results.
 fn pacing_line(declaration: &Declaration) -> Option<String> {
     matches!(declaration.emit, Emission::Every(_)).then(|| "emit every".to_owned())
 }
 
-/// Has one line for each part, such as `group_by name = canonical SQL`. The first word of a line
-/// names the declaration's field.
+/// Builds the state text, with one line per part, such as `group_by name = canonical SQL`. The
+/// first word of a line names the declaration's field.
 fn state_text(declaration: &Declaration, plan: &Plan, aggregate_texts: &[String]) -> String {
     let Plan {
         group_by,

@@ -1,4 +1,4 @@
-//! Reads results back from a derived topic: the other side of `job.rs`.
+//! Reads results back from a derived topic: the inverse of `job.rs`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct ResultReader {
     counts: Vec<Count>,
     groups: Vec<usize>,
     columns: Vec<usize>,
-    /// Keeps memory, and what was learned of the records, from batch to batch.
+    /// A buffer that is reused across batches, with the decoder's hints about the records.
     row: Row<'static>,
 }
 
@@ -50,14 +50,14 @@ enum Layout {
 #[derive(Debug)]
 pub struct StoredResult<'r> {
     pub offset: i64,
-    /// `None` if the record does not say.
+    /// `None` if the window's start cannot be determined from the record.
     pub window_start: Option<i64>,
-    /// Without windows, the millisecond after the record's timestamp.
+    /// The window's end. Without windows, the millisecond after the record's timestamp.
     pub window_end: i64,
     pub key: Option<&'r [u8]>,
-    /// The JSON text; `None` if the record takes an earlier result back. Where rows can be
-    /// simultaneous, a revision first takes back the old one, whose numbers tell it from the
-    /// others.
+    /// The JSON text; `None` if the record retracts an earlier result. If a group can have several
+    /// rows at one time, a revision is preceded by a retraction, whose numbers identify the old
+    /// row.
     pub value: Option<&'r [u8]>,
     layout: Layout,
     groups: &'r [usize],
@@ -108,8 +108,8 @@ impl ResultReader {
         }
     }
 
-    /// Leaves out the results of versions with further group columns. Each would replace the
-    /// plan's own result by a part of it, and its tombstone would delete that result.
+    /// Makes the reader skip results of job versions with additional group columns. Such a result
+    /// would replace the plan's own result with a part of it, and its tombstone would delete it.
     #[must_use]
     pub fn without_finer_groups(mut self, plan: &Plan) -> ResultReader {
         let has_groups = self.layout == Layout::GroupAndWindow && self.view.is_none();
@@ -117,8 +117,8 @@ impl ResultReader {
         self
     }
 
-    /// Passes on the results of a batch in their order. Records that are no results are left out:
-    /// a client may have written them.
+    /// Calls `take` with each result of a batch, in order. Skips records that are not results,
+    /// which a client may have written.
     pub fn read(
         &mut self,
         records: &BatchRecords,
@@ -190,7 +190,7 @@ impl ResultReader {
         row: &'r mut Row<'a>,
     ) -> Option<StoredResult<'r>> {
         let input = RecordInput {
-            // The key has the group and, usually, the window.
+            // For a tombstone, decode the key, which has the group and usually the window.
             value: record.value.or(record.key),
             ..RecordInput::default()
         };
@@ -201,7 +201,7 @@ impl ResultReader {
         row.approximate_numbers();
         let row: &'r Row<'a> = row;
         let time = |slot| match row.field(slot) {
-            // After a join, such a column may be of another window than the row.
+            // Ignore a bound column here: after a join, it may belong to another window.
             _ if self.layout != Layout::GroupAndWindow || self.view.is_some() => None,
             _ if self.has_local_bounds && record.value.is_some() => None,
             Field::Value(Value::String(text)) => read_timestamp(text),
@@ -274,8 +274,8 @@ impl StoredResult<'_> {
         self.window_end.saturating_sub(1)
     }
 
-    /// The columns as numbers, in the declared order. NaN stands for whatever is no number. A text
-    /// is the number that it spells, true is 1 and false is 0. The counts of averages follow; see
+    /// The columns as numbers, in the declared order. Numeric strings are parsed, true is 1, false
+    /// is 0, and any other non-number is NaN. The counts of averages follow; see
     /// [`Plan::numbers_per_result`].
     pub fn numbers(&self) -> impl Iterator<Item = f64> {
         let number = |slot: &usize| match self.row.field(*slot) {
@@ -296,7 +296,7 @@ impl StoredResult<'_> {
     }
 }
 
-/// A group's value as people read it: text without quotes.
+/// Formats a group's value for display, with strings unquoted.
 pub fn group_text<'v>(value: &'v Value<'_>) -> Cow<'v, str> {
     value.to_text()
 }

@@ -24,8 +24,8 @@ use streamgauge_logical_plan::logical;
 
 use super::{Aggregate, GroupColumn};
 
-/// The longest text that an expression may give. Without a bound, columns that each join the one
-/// before to itself would double it a hundred times.
+/// The maximum length of a string that an expression returns. Without it, a hundred columns could
+/// each double the previous one by concatenation.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Clone, Debug, Default)]
@@ -33,13 +33,13 @@ pub struct ResultColumns {
     /// The columns of `aggregate`, as declared.
     pub columns: Vec<ResultColumn>,
     pub having: Option<Expression>,
-    /// The positions in `columns` of the expressions, each after those that it uses.
+    /// The indexes in `columns` of the expressions, in dependency order.
     pub order: Vec<usize>,
     /// The positions in `columns` of the expressions, and of the aggregates that they or `having`
     /// use.
     computed: BTreeSet<usize>,
-    /// The number of the plan's aggregates that are columns. Those inside expressions come after
-    /// them.
+    /// The number of the plan's aggregates that are result columns. Those nested in expressions
+    /// come after them.
     pub shown: usize,
 }
 
@@ -60,8 +60,9 @@ pub enum ResultSource {
 pub type ColumnError<'d> = (&'d Text, String, CompileError);
 
 impl ResultColumns {
-    /// `aggregates` are the entries of the declaration that are aggregates, with their canonical
-    /// texts; all others are compiled here. The aggregates inside them are left in `inner`.
+    /// Compiles the result columns and `having`. `aggregates` are the columns already compiled as
+    /// aggregates, with their canonical texts. Aggregates nested in expressions are added to
+    /// `inner`.
     pub fn compile<'d>(
         declaration: &'d logical::Aggregate,
         group_by: &[GroupColumn],
@@ -150,8 +151,8 @@ impl ResultColumns {
         })
     }
 
-    /// The lines that the plan's canonical text has for the expressions and `having`. These change
-    /// no accumulator, but results of two meanings are never mixed in one topic.
+    /// The lines of the plan's canonical text for the expressions and `having`. These affect no
+    /// accumulator, but are included so that a topic never mixes results of different meanings.
     pub fn texts(&self) -> impl Iterator<Item = String> {
         let expressions = self
             .columns
@@ -174,9 +175,9 @@ impl ResultColumns {
         self.order.is_empty() && self.having.is_none()
     }
 
-    /// Computes the expressions and the aggregates that they use. Returns `None` if `having` does
-    /// not let the result through. `leading` holds the window's start, end and time, and the group
-    /// columns. `failed` gets the number of values that could not be computed, and a reason.
+    /// Computes the expressions and the aggregates that they use. Returns `None` if `having`
+    /// rejects the result. `leading` holds the window's start, end and time, and the group columns.
+    /// `failed` is called with the number of values that could not be computed, and a reason.
     pub fn evaluate<'a>(
         &'a self,
         leading: Vec<Value<'a>>,
@@ -197,7 +198,7 @@ impl ResultColumns {
         }));
         let inner = accumulators.get(self.shown..).unwrap_or_default();
         fields.extend(inner.iter().map(|inner| Field::Value(inner.result())));
-        // An array, a map or bytes may be as long as a list, or as the value that they come from.
+        // Limit arrays, maps and bytes to the maximum list size, or to the largest input if larger.
         let given_bytes = fields.iter().map(|field| match field {
             Field::Value(value) => value.payload_bytes(),
             _ => 0,
@@ -244,7 +245,7 @@ impl ResultColumns {
     }
 }
 
-/// Tells `failed` of the aggregates that are NULL although they had values.
+/// Calls `failed` for each aggregate that is NULL despite having values, as after an overflow.
 #[inline]
 pub(super) fn note_overflows(
     aggregates: &[Aggregate],
@@ -331,7 +332,7 @@ fn names<'d>(
             }
         }
     }));
-    // A column of the same name hides that of the window.
+    // Hide a window column if a declared column shadows it, or if there is no window.
     for at in 0..3 {
         let is_hidden = names.iter().skip(3).any(|name| name.name == names[at].name);
         if is_hidden || declaration.window.is_none() {
@@ -341,7 +342,7 @@ fn names<'d>(
     names
 }
 
-/// The positions of the expressions among the declared columns, each after those that it uses.
+/// Sorts the expression columns in dependency order, and returns their indexes in `declared`.
 fn in_order_of_use(
     declared: &[NamedScalar],
     aggregates: &[(&Aggregate, &String)],
@@ -382,8 +383,8 @@ fn in_order_of_use(
     Ok(order)
 }
 
-/// A column that depends on itself, and the way from it back to it, such as `a → b → a`. Every
-/// column in `uses` must use another one that is there.
+/// Finds a dependency cycle. Returns a column in it and the path, such as `a → b → a`. Every column
+/// in `uses` must depend on a column in `uses`.
 fn cycle(declared: &[NamedScalar], uses: &BTreeMap<usize, BTreeSet<usize>>) -> (usize, String) {
     let mut path: Vec<usize> = Vec::new();
     let mut next = uses.keys().next().copied();

@@ -1,4 +1,4 @@
-//! The key columns of a job's upserts, in the form by which an index finds them.
+//! The key columns of a job's upserts, and their normalised encoding for index lookups.
 
 use streamgauge_common::codec::put_bytes;
 use streamgauge_common::timestamp::read_timestamp;
@@ -10,8 +10,8 @@ use streamgauge_logical_plan::logical::Operator;
 use super::Plan;
 
 impl Plan {
-    /// The members of the record keys, if the results are upserts whose keys have no window. Empty
-    /// otherwise, and if the keys are those of a source.
+    /// The names of the key columns, if the results are upserts whose keys have no window. Empty
+    /// otherwise, or if the keys are copied from a source.
     pub fn key_columns(&self) -> Vec<String> {
         let has_groups = self.writes_table() || self.keeps_latest_only() && !self.writes_records();
         match () {
@@ -59,8 +59,8 @@ impl KeyReader {
         }
     }
 
-    /// Replaces `key` by the columns, as [`put_normalized`] appends them. Returns false if the text
-    /// is unreadable. A missing or nested column is NULL, as in [`super::StoredResult::group`].
+    /// Overwrites `key` with the columns, encoded by [`put_normalized`]. Returns false if `json` is
+    /// unreadable. A missing or nested column is NULL, as in [`super::StoredResult::group`].
     pub fn read(&mut self, json: Option<&[u8]>, key: &mut Vec<u8>) -> bool {
         let mut row = std::mem::take(&mut self.row).reuse();
         let input = RecordInput {
@@ -83,8 +83,9 @@ impl KeyReader {
     }
 }
 
-/// Appends a value, given as its [`Value::to_text`]. Values that SQL's `=` takes for equal get the
-/// same bytes, such as `7` and `'07'`, or a time and its epoch number. A few unequal ones do too.
+/// Appends the normalised encoding of a value, given as its [`Value::to_text`]. Values that are
+/// equal in SQL get the same bytes, such as `7` and `'07'`, or a time and its epoch number. So do a
+/// few unequal values.
 pub fn put_normalized(text: &str, out: &mut Vec<u8>) {
     let number = read_number(text).and_then(|number| match number {
         Value::Double(_) => read_number(&number.to_json()),
@@ -92,7 +93,7 @@ pub fn put_normalized(text: &str, out: &mut Vec<u8>) {
     });
     let string = Value::String(text.into());
     let time = TimeForm::Utc.convert(number.as_ref().unwrap_or(&string));
-    // The number 20260302 equals its text, which equals a date.
+    // Also try the digits as a date: 20260302 equals its string, which equals a date.
     let time = time.or_else(|| read_timestamp(&number.as_ref()?.to_text()).map(Value::Timestamp));
     let instant =
         (time.and_then(|it| it.exact_instant())).or_else(|| Some((string.open_end()?, 0)));

@@ -1,5 +1,5 @@
-//! Presents a job that does not end with an aggregation as one that does, to the readers of its
-//! results: alert rules, charts and PromQL. `logical/series` derives its key and time.
+//! Presents a job whose last step is not an aggregation as if it were one, for alert rules, charts
+//! and PromQL. `logical/series` derives its key and time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,35 +24,35 @@ use streamgauge_logical_plan::logical::{
 use super::{Aggregate, Aggregation, EventTime, GroupColumn, Plan, ResultColumn, ResultSource};
 use crate::tree::Kind;
 
-/// Readers take rows that come at any time for sessions with this gap.
+/// Rows at irregular times are presented to readers as sessions with this gap.
 const GAP_MS: i64 = 1_000;
 
-/// Looks up the job that writes a topic. Alert rules count as none.
+/// Looks up the job that writes a topic. Returns `None` for an alert topic.
 pub type FindJob<'f> = &'f dyn Fn(&str) -> Option<(Arc<Declaration>, Arc<Plan>)>;
 
-/// The time series of a job that is no aggregation, for rules, charts and PromQL.
+/// The time series of a job that is not an aggregation, for rules, charts and PromQL.
 #[derive(Debug)]
 pub struct SeriesView {
     pub series: Series,
     finality: Finality,
-    /// True if an earlier job has a floor.
+    /// True if an upstream job has a floor, and so may revise closed windows.
     pub(super) has_floor_upstream: bool,
-    /// The declarations of the earlier jobs from which the series were derived, by topic.
+    /// The declarations of the upstream jobs from which the series were derived, by topic.
     pub upstream: BTreeMap<String, StoredJob>,
 }
 
-/// How a job's progress differs from that of its rows, if it waits until windows are final, as OVER
-/// does. It then writes a window's rows only after `allowed_lateness`, and never by the clock.
+/// How far a job's rows lag behind its progress if it waits for final windows, as OVER does. Such a
+/// job writes a window's rows only after `allowed_lateness`, and never by the clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Finality {
     lateness_ms: i64,
-    /// From the watermark to the end of a window that no record has reached, at most.
+    /// The maximum distance from the watermark to the end of a window that no record has reached.
     empty_after_ms: i64,
 }
 
 impl Finality {
-    /// The job's watermark and the time up to which it has reported, as they hold for its rows.
-    /// Windows whose rows still wait count as empty only once the source has been silent for a
+    /// Converts the job's watermark and reported time to those that apply to its rows. Windows
+    /// whose rows are still pending count as empty only after the source has been silent for a
     /// whole window, and then one by one. Otherwise a short pause would look like a long outage.
     pub fn complete_to(self, watermark_ms: i64, reported_ms: i64) -> (i64, i64) {
         let is_silent = reported_ms.saturating_sub(watermark_ms) >= self.empty_after_ms;
@@ -61,29 +61,30 @@ impl Finality {
         (of_rows(watermark_ms), of_rows(reported_ms))
     }
 
-    /// The time up to which a quiet job must report, so that its rows are complete to `time_ms`.
+    /// The time that an idle job must report for its rows to be complete up to `time_ms`.
     pub fn needed_ms(self, time_ms: i64) -> i64 {
         time_ms.saturating_add(self.lateness_ms.saturating_add(self.empty_after_ms))
     }
 }
 
-/// A walk from a job to those whose results it reads.
+/// The state of a traversal from a job to the upstream jobs whose results it reads.
 struct Chain<'f> {
     find: FindJob<'f>,
     jobs_left: Cell<u32>,
     declarations: RefCell<BTreeMap<String, StoredJob>>,
-    /// Set if some job reports windows before they are over.
+    /// The emission mode of an upstream job that emits windows before they close, if any.
     early: Cell<Option<Emission>>,
-    /// True if an earlier job waits until windows are final.
+    /// True if an upstream job waits until windows are final.
     waits_until_final: Cell<bool>,
     has_floor: Cell<bool>,
-    /// How far the earlier jobs hold the watermark behind their records.
+    /// The total delay of the upstream jobs' watermarks behind their records.
     delay_ms: Cell<i64>,
 }
 
 impl Plan {
-    /// The plan for the readers of this job's results, which must not be run. That of an
-    /// aggregation is its own. An error says why the rows are no time series, and what to add.
+    /// Converts the plan to one for reading the job's results, which must not be run. An
+    /// aggregation is returned unchanged. An error explains why the rows are not a time series, and
+    /// what to add.
     pub fn into_series(self, job: &Declaration, find: FindJob<'_>) -> Result<Plan, String> {
         self.into_view(job, find, false)
     }
@@ -134,7 +135,7 @@ impl Plan {
             self.results.columns.push(ResultColumn { name, source });
         }
         if !series.is_complete {
-            // Readers only ask whether a condition may have left out results.
+            // Set a dummy `having`: readers check only whether a filter may have dropped results.
             let condition = Scalar::truth(&Text::at_top()).compile(&mut Projection::default());
             self.results.having = condition.ok();
         }
@@ -169,7 +170,7 @@ impl Plan {
         })
     }
 
-    /// An expression with the type of a result column.
+    /// Returns an expression that has the type of the result column `name`.
     fn typed_column(&self, name: &str) -> Result<Expression, String> {
         let computed = self.logical().and_then(|logical| {
             let Operator::Project(project) = &logical.root.operator else {
@@ -206,13 +207,13 @@ impl Plan {
         (self.series.as_ref()).map_or_else(Finality::default, |view| view.finality)
     }
 
-    /// True for the plan that `catalog/check/series_plan` makes of a job whose outermost query is
-    /// no aggregation.
+    /// True for the plan that `catalog/check/series_plan` builds for a job whose outermost query is
+    /// not an aggregation.
     pub fn is_series_view(&self) -> bool {
         self.series.is_some()
     }
 
-    /// True if the rows of a series come at any time, not at the ends of windows.
+    /// True if the rows of a series have arbitrary times, rather than those of window ends.
     pub fn has_irregular_rows(&self) -> bool {
         (self.series.as_ref()).is_some_and(|view| view.series.windows.is_none())
     }
@@ -221,13 +222,13 @@ impl Plan {
         (self.series.as_ref()).map_or(RowKind::Sample, |view| view.series.kind)
     }
 
-    /// True if rows of one group and time stand beside each other, and do not replace each other.
+    /// True if a group can have several rows with the same time, which do not replace each other.
     pub fn has_simultaneous_rows(&self) -> bool {
         (self.series.as_ref()).is_some_and(|view| !view.series.is_unique)
     }
 
-    /// True if a row of a series may follow those of any later time, as in a backlog that several
-    /// tasks or partitions work off at their own pace.
+    /// True if a row of a series may be written after rows with arbitrarily later times, as when
+    /// several tasks or partitions process a backlog at different speeds.
     pub fn has_unordered_rows(&self) -> bool {
         let Some(tree) = self.tree.as_ref().filter(|_| self.is_series_view()) else {
             return false;
@@ -260,8 +261,9 @@ impl Plan {
         Some((columns, timestamp))
     }
 
-    /// A source of which the job reads the bounds of windows, although it is not known. It is
-    /// probably made by a job, without whose declaration the key and the time cannot be told.
+    /// Returns a source topic that is not known, but from which the job reads window bounds.
+    /// Another job probably writes it, and the series' key and time cannot be derived without its
+    /// declaration.
     pub fn unknown_results(&self, is_known: impl Fn(&str) -> bool) -> Option<&str> {
         let mut inputs = self.inputs().into_iter().zip(self.decoders());
         let unknown = inputs.find(|((source, _), decoder)| {
@@ -309,7 +311,7 @@ impl Chain<'_> {
             formulas: &formulas,
             key: &key,
             has_raw_key: logical.has_raw_key,
-            // A revision of a row with an id names the row that it replaces.
+            // False for rows with ids, since their revisions name the row that they replace.
             revises: plan.writes_rows(),
             follows_clock: plan.event_time.follows_clock(),
             has_legacy_planner: plan.has_legacy_planner,
@@ -325,7 +327,7 @@ impl Chain<'_> {
         series
     }
 
-    /// `None` unless a job makes the topic, and its rows are time series.
+    /// The time series in `topic`; `None` if no job writes it, or its rows are not a series.
     fn series_of(&self, topic: &str) -> Option<Series> {
         let found = (self.find)(topic).filter(|(job, _)| job.topic == topic)?;
         self.jobs_left.set(self.jobs_left.get().checked_sub(1)?);
@@ -374,7 +376,7 @@ fn series_of_aggregation(plan: &Plan) -> Series {
     }
 }
 
-/// A flat query has its key in the declaration, as expressions over its records.
+/// The names of the key columns. A flat query declares them as expressions over its records.
 fn declared_key(job: &Declaration, logical: &LogicalPlan) -> Vec<String> {
     if job.tree.is_some() {
         return logical.key.clone();
@@ -395,7 +397,7 @@ fn is_timestamp_of_result(time: &EventTime) -> bool {
     }
 }
 
-/// The key of a source record is a text within the keys that are made of it.
+/// Returns the JSON at `path`, parsing strings on the way: derived keys embed a source key as one.
 fn json_at(json: &str, path: &[PathStep]) -> Option<String> {
     let mut json = json.to_owned();
     for step in path.chunks(1) {

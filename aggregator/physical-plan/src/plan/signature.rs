@@ -1,8 +1,8 @@
-//! The physical signature of a plan: all that gives its stored state a meaning.
+//! The physical signature of a plan: everything needed to interpret its stored state.
 //!
 //! A job stores its text, and each release plans that text again. Rows, keys and accumulators are
-//! stored by position, so every release must arrive at the same operators with the same slots.
-//! `tests/signatures` pins them. Spellings and places in the text are no part of a signature.
+//! stored by position, so every release must produce the same operators with the same slots.
+//! `tests/signatures` pins them. A signature excludes spelling and source positions.
 
 use streamgauge_aggregates::accumulator::AggregateFunction;
 use streamgauge_aggregates::emission::Emission;
@@ -16,15 +16,15 @@ use crate::tree::hash_bytes;
 use crate::upserts::Upserts;
 
 impl Plan {
-    /// Has a line for each input, scan and operator. The stages are those for a parallelism of 3
-    /// and two derived partitions.
+    /// Returns the signature, with a line for each input, scan and operator. Its stages are planned
+    /// for a parallelism of 3 and two derived partitions.
     pub fn signature(&self) -> Vec<String> {
         let mut lines = numbered("input", self.event_inputs().unwrap_or_default());
         match &self.tree {
             Some(tree) => lines.extend(tree.signature()),
             None => lines.push(format!("operators {}", self.operators_without_tree())),
         }
-        // A declared parallelism may give other stages than the default one.
+        // Include both cases: declaring the parallelism may change the stages.
         let stages = [false, true].map(|is_declared| self.stages_for(3, is_declared, 2));
         let mut stages = Vec::from_iter(stages.iter().flatten().map(Canonical::canonical));
         stages.dedup();
@@ -33,8 +33,8 @@ impl Plan {
         lines
     }
 
-    /// The hashes of the declarations that the plan is made of, and of the positions in its state.
-    /// `None` for rules and for the legacy chain.
+    /// Returns a hash of the plan's declarations and a hash of its state layout. `None` for alert
+    /// rules and legacy flows.
     pub fn layout_hash(&self, declarations: &[&StoredJob]) -> Option<(u64, u64)> {
         let tree = self.tree.as_ref().filter(|_| self.rules.is_none())?;
         let texts = String::from_iter(declarations.iter().map(|it| migrate::commented(it)));

@@ -1,4 +1,4 @@
-//! Plans that run by a [`Layout`].
+//! Divides a plan into the stages of a [`Layout`].
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ impl Plan {
         self.stages_like(&wanted)
     }
 
-    /// The stages for the settings of a layout, whatever stages that has.
+    /// Plans the stages for the settings of `wanted`, ignoring the stages that it lists.
     fn stages_like(&self, wanted: &Layout) -> Option<Stages> {
         let tree = self.tree.as_ref()?;
-        // A pattern's first topic would change the operators.
+        // No stages while a topic pattern has no match: its first topic would change the operators.
         let mut scans = tree.logical.as_ref()?.root.scans();
         let has_stages = scans.all(|scan| !scan.sources.is_empty())
             && !self.has_legacy_planner
@@ -55,7 +55,7 @@ impl Plan {
         self.stages.as_ref().map(|stages| &stages.layout)
     }
 
-    /// The internal partitions to which one may send exchanges.
+    /// The internal partitions to which `partition` may send exchanges.
     pub fn receivers(&self, partition: i32) -> Range<i32> {
         self.stages.as_ref().map_or(0..0, |stages| {
             let (layout, peers) = (&stages.layout, stages.peers(partition));
@@ -64,13 +64,13 @@ impl Plan {
         })
     }
 
-    /// True if each of the layout's writers writes to one derived partition: that with its number
-    /// among the writers. Otherwise each writes to all.
+    /// True if the layout's nth writer writes only to the nth derived partition. Otherwise each
+    /// writer writes to all partitions.
     pub fn writes_own_partition(&self) -> bool {
         (self.stages.as_ref()).is_some_and(|stages| stages.writes_own_partition)
     }
 
-    /// True if the tasks that look up the rows of this input each keep all of them.
+    /// True if every task that looks up this input keeps a full copy of its rows.
     pub fn replicates_table(&self, input: usize) -> bool {
         self.stages.as_ref().is_some_and(|stages| {
             let scan = stages.tree.scans.get(input);

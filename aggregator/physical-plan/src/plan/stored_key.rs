@@ -1,4 +1,4 @@
-//! The key of a window's result, whichever version of its job has written it.
+//! Parses the key of a window result, whichever job version wrote it.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub struct StoredKey {
 }
 
 impl StoredKey {
-    /// `None` for anything but a JSON object.
+    /// Parses a key. Returns `None` unless it is a JSON object.
     pub fn parse(key: &[u8]) -> Option<StoredKey> {
         let mut columns: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(key).ok()?;
         columns.remove("window_end");
@@ -30,7 +30,8 @@ impl StoredKey {
         })
     }
 
-    /// False with `key: group`. This is much faster than [`StoredKey::parse`].
+    /// True if the key has window bounds, which `key: group` omits. Much faster than
+    /// [`StoredKey::parse`].
     pub fn has_window(key: &[u8]) -> bool {
         let last = key.rsplit(|byte| *byte == b',').next();
         last.is_some_and(|member| member.starts_with(b"\"window_end\":"))
@@ -40,8 +41,8 @@ impl StoredKey {
         self.window_start
     }
 
-    /// A text that is the same for groups which a reader cannot tell apart. A missing column
-    /// counts as NULL.
+    /// Returns a string that identifies the group. A missing column counts as NULL, since readers
+    /// cannot distinguish the two.
     pub fn group(&self) -> String {
         let known = self
             .columns
@@ -61,8 +62,8 @@ impl StoredKey {
 }
 
 impl Plan {
-    /// True if the plan's rules must skip a record of their source. The cleanup after a reset says
-    /// nothing about a group, nor does a result of a version with other groups or windows.
+    /// True if the plan's rules must skip this source record: it is part of the cleanup after a
+    /// reset, or a result of a job version with different groups or windows.
     #[cold]
     pub(super) fn is_of_other_version(&self, record: &RecordRef<'_>) -> bool {
         let Some(rules) = &self.rules else {
@@ -81,7 +82,7 @@ impl Plan {
                     .is_some_and(|start| own != Some((start, record.timestamp)))
         };
         record.headers.flatten().any(|it| it.key == RECOMPUTED_HEADER)
-            // For other rules, such results are late.
+            // Only rules with per-group time need this check: others treat such results as late.
             || rules.has_group_time() && !source.is_series_view() && record.key.and_then(StoredKey::parse).is_some_and(differs)
     }
 }

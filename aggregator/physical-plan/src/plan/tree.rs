@@ -1,4 +1,4 @@
-//! From the logical plan of a declaration to the [`Plan`] with its tree of operators.
+//! Compiles the logical plan of a declaration to a [`Plan`] with an operator tree.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use super::joins::check_joins;
 use super::{Plan, formats, pacing_line};
 use crate::tree::{Scan, Tree};
 
-/// How much longer than necessary retention keeps the rows that a TTL has ended.
+/// A safety margin added to the retention of rows whose TTL has expired.
 const RETENTION_MARGIN_MS: i64 = 60_000;
 
 impl Plan {
-    /// Errors are those of the query as it is written, and so is the schema of its results.
+    /// Compiles and optimises a query. Errors and the result schema come from the query as written.
     pub fn of_query(
         declaration: &Declaration,
         logical: &LogicalPlan,
@@ -55,7 +55,7 @@ impl Plan {
         let optimized = logical
             .optimized(time_field.as_ref(), declaration.state_format)
             .and_then(|logical| {
-                // An inlined expression may be too deep, or have a type that its column had not.
+                // This may fail: an inlined expression can be too deep, or reveal a wrong type.
                 let rewritten = Plan::of_tree(declaration, &logical);
                 if testing::is_enabled() {
                     check_errors(declaration, rewritten.as_ref().err());
@@ -86,7 +86,7 @@ impl Plan {
             Ok(compiled) if diagnostics.is_empty() => compiled,
             Ok(_) => return Err(diagnostics),
             Err(mut others) => {
-                // `check_joins` has said the same in the terms of the fields.
+                // Drop duplicates: `check_joins` has reported these errors for the flat fields.
                 others.retain(|other| !is_flat || other.field != "join.on");
                 return Err([diagnostics, others].concat());
             }
@@ -102,7 +102,7 @@ impl Plan {
             || declaration.forget_after_ms.is_some()
             || plan.functions.iter().any(goes_by_time);
         if plan.is_table && (is_lone || is_flat) {
-            // No window can close early.
+            // Accept future event times: a table has no window that they could close early.
             plan.max_ahead_ms = NEVER_MS;
             if plan.emission == Emission::OnClose {
                 plan.emission = Emission::OnChange;
@@ -139,7 +139,8 @@ impl Plan {
         };
         let omitted = plan.omitted_bounds.iter();
         lines.extend(omitted.map(|name| format!("sql without {name}")));
-        // The planners agree on the state of a plain window, table or filter without counters.
+        // Omit the planner where both have the same state: a plain window, table or filter without
+        // counters.
         let is_plain = is_flat && (is_lone || tree.selection.is_some()) && !tree.has_counters();
         if !tree.has_legacy_planner && !is_plain {
             lines.push("planner 2".to_owned());
@@ -160,9 +161,9 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The part of [`Plan::state_text`] that no change in place may touch: all but the TTLs and the
-    /// columns of a running total. It is the same for flat and nested queries. Of a total's
-    /// declared source columns, only those count that `other` has too.
+    /// The part of [`Plan::state_text`] that an in-place change must preserve: all but the TTLs and
+    /// the columns of a running total. It is the same for flat and nested queries. For a total, it
+    /// includes only the declared source columns that `other` also has.
     pub fn fixed_text(&self, declaration: &Declaration, other: &Plan) -> Option<String> {
         let tree = self.tree.as_ref()?;
         let mut logical = LogicalPlan::clone(tree.logical.as_ref()?);
@@ -184,7 +185,7 @@ impl Plan {
         }
         remove_details(&mut logical.root, tree.scans.len() == 1);
         let declaration = Declaration {
-            // With `empty: zero`, it is no TTL.
+            // Keep `forget_after` only with `empty: zero`, where it is not a TTL.
             forget_after_ms: (declaration.forget_after_ms).filter(|_| declaration.reports_empty),
             ..declaration.clone()
         };
@@ -210,21 +211,21 @@ impl Plan {
         scope.any(|input| input.schema.type_of(name) == DeclaredType::String)
     }
 
-    /// True if the results are made of the results of windows.
+    /// True if the results are computed from the results of inner windows.
     pub fn has_nested_windows(&self) -> bool {
         let tree = self.tree.as_ref();
         tree.is_some_and(|tree| tree.has_inner_windows())
     }
 
-    /// True if the results are upserts that no window ends, so that the job answers for every row
-    /// of its topic.
+    /// True if the results are upserts that no window expires, so that the job is responsible for
+    /// every row of its topic.
     pub fn maintains_table(&self) -> bool {
         self.writes_upserts() && self.has_unbounded_state() && !self.has_row_ids()
     }
 
-    /// The event time after which a result of a table is no longer valid, if no tombstone says so.
-    /// A row is written again within one TTL before its key's last record, and expires one TTL
-    /// after it. `None` unless the version is bound to that.
+    /// How long, in event time, a table's result stays valid without a tombstone. A row's last
+    /// write is at most one TTL before its key's last record, and the row expires one TTL after
+    /// that record. `None` unless the version rewrites its rows this way.
     pub fn result_retention_ms(&self) -> Option<i64> {
         let ttl_ms = self.tree.as_ref()?.rewrite_ms?;
         let delays_ms = [
@@ -250,7 +251,7 @@ impl Plan {
             && self.scans_of(topic).next().is_some()
     }
 
-    /// True if the job's tree takes the revisions and tombstones of this source.
+    /// True if the job's tree applies the revisions and tombstones of this source.
     pub fn reads_as_changelog(&self, topic: &str) -> bool {
         self.scans_of(topic).any(Scan::is_changelog)
     }
@@ -262,7 +263,7 @@ impl Plan {
     }
 }
 
-/// Removes the TTLs of deduplications, and the name of an only input, which a flat query lacks.
+/// Removes deduplication TTLs, and the name of a sole input, which a flat query lacks.
 fn remove_details(relation: &mut Relation, has_one_input: bool) {
     if let Operator::FirstSeen(distinct) = &mut relation.operator {
         distinct.within_ms = None;
@@ -331,8 +332,8 @@ fn state_text(declaration: &Declaration, logical: &LogicalPlan, tree: &Tree) -> 
     lines.join("\n")
 }
 
-/// A rewritten plan may fail only where inlining has made an expression too deep, or has shown a
-/// wrong type.
+/// Asserts that a rewritten plan failed only because inlining made an expression too deep, or
+/// revealed a wrong type.
 fn check_errors(job: &Declaration, errors: Option<&Vec<Diagnostic>>) {
     for error in errors.into_iter().flatten() {
         let is_of_inlining = ["is nested more than", ", but '"]

@@ -1,10 +1,11 @@
-//! The clauses and fields that advice about a plan can name.
+//! The names of clauses and fields, for use in hints about a plan.
 
 use super::{Plan, Wording};
 use crate::tree::Tree;
 
 impl Tree {
-    /// The clause of the conditions in these nodes, the last of which is an aggregation.
+    /// Returns the keyword, `having` or `where`, of the filters in `nodes`, whose last is an
+    /// aggregation.
     pub fn clause_above(&self, nodes: &[usize], wording: &Wording) -> &'static str {
         let place = nodes.last().and_then(|at| self.nodes[*at].place.as_ref());
         let has_having = match place {

@@ -13,12 +13,12 @@ use super::result::note_overflows;
 use super::{Plan, ResultSource};
 use crate::failures::{Failures, Inaccuracy};
 
-/// Memory in which a job writes one result after another.
+/// Buffers that a job reuses for writing its results.
 #[derive(Debug, Default)]
 pub struct ResultText {
     pub key: Vec<u8>,
     pub value: String,
-    /// The window of the last result. The next one mostly has the same.
+    /// The window of the last result, cached because the next result usually shares it.
     pub window: Option<Window>,
     /// The start, the end and the last millisecond of that window.
     pub times: [String; 3],
@@ -29,8 +29,8 @@ pub struct ResultText {
 }
 
 impl Plan {
-    /// The key of a group's result for a window, made from [`Plan::group_key`]. A result replaces
-    /// the one before it with the same key.
+    /// Writes the key of a group's result for a window, given its [`Plan::group_key`]. A result
+    /// replaces the previous one with the same key.
     #[inline]
     pub fn write_result_key<'t>(
         &self,
@@ -54,8 +54,8 @@ impl Plan {
         json
     }
 
-    /// The value of a window's result; `None` if the job does not want it (`having`). `revision` is
-    /// the number of results with the same key before this one.
+    /// Writes the value of a window's result; `None` if `having` rejects it. `revision` is the
+    /// number of earlier results with the same key.
     pub fn write_result_value<'t>(
         &self,
         group: &[u8],
@@ -121,13 +121,13 @@ impl Plan {
         }
         json.push('}');
         if json.starts_with("{,") {
-            // No bounds precede the first comma.
+            // Remove the leading comma that is left when no bounds were written.
             json.remove(1);
         }
         Some(json.as_bytes())
     }
 
-    /// Writes the texts that all results of a window share, unless they are there.
+    /// Caches the formatted bounds of `window` in `text`, unless they are already cached.
     fn turn_to(&self, window: Window, text: &mut ResultText) {
         if text.window.replace(window) == Some(window) {
             return;
@@ -145,7 +145,8 @@ impl Plan {
         ]);
     }
 
-    /// The declared window for one of the job's windows, which are steps after some window joins.
+    /// Maps an internal window to the declared one. They differ after some window joins, where the
+    /// internal windows are the declared windows' steps.
     #[inline]
     pub fn shown(&self, window: Window) -> Window {
         let of_tree = self.tree.as_ref().and_then(|it| it.join_windows.as_ref());
@@ -172,15 +173,15 @@ impl Plan {
     }
 
     pub(crate) fn group_values<'g>(&self, mut group: &'g [u8]) -> impl Iterator<Item = Value<'g>> {
-        // These bytes are this plan's own encoding. A damaged log is noticed by its checksum before
-        // it gets here.
+        // The plan itself encoded these bytes, and the log's checksum detects corruption before
+        // this point.
         self.group_by
             .iter()
             .map(move |_| Value::decode(&mut group).unwrap_or(Value::Null))
     }
 }
 
-/// Names of columns are letters, digits and `_`, so they need no escapes.
+/// Appends `"name":`. Column names have only letters, digits and `_`, so need no escaping.
 fn write_name(name: &str, json: &mut String) {
     json.push('"');
     json.push_str(name);

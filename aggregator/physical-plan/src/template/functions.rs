@@ -1,4 +1,4 @@
-//! The functions of templates, but for `and` and `or`, which need not evaluate all arguments.
+//! The template functions, except `and` and `or`, which evaluate their arguments lazily.
 
 use std::cmp::Ordering;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -16,7 +16,7 @@ const NAMES: &str = "and or not eq ne lt le gt ge len index print printf urlquer
                      humanize1024 humanizeDuration humanizePercentage humanizeTimestamp stripPort";
 /// The characters that are percent-encoded in a URL component.
 pub const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
-/// For the functions whose result can be a multiple of their arguments.
+/// The size limit for functions whose result can be many times larger than their arguments.
 const RESULT_BYTES_MAX: usize = 4 << 20;
 
 /// A format specifier of `printf`: flags, width, precision and verb.
@@ -28,7 +28,7 @@ pub(super) fn exists(name: &str) -> bool {
     NAMES.split(' ').any(|known| known == name)
 }
 
-/// `None` if the function does not take these arguments.
+/// Calls the template function `name`. Returns `None` if it does not accept these arguments.
 pub fn call<'m>(name: &str, arguments: &[Value<'m>], patterns: &mut Patterns) -> Option<Value<'m>> {
     use Value::{Bool, List, Map, NoData, Number, Text, Time};
     let text = |value: &Value<'m>| value.text().ok();
@@ -80,7 +80,7 @@ pub fn call<'m>(name: &str, arguments: &[Value<'m>], patterns: &mut Patterns) ->
     })
 }
 
-/// A text that is made of these values.
+/// Wraps `text`, computed from `values`. It is foreign unless all of them are operator text.
 fn derived<'m>(text: String, values: &[Value<'m>]) -> Value<'m> {
     let is_own = |value: &Value<'m>| match value {
         Value::Text(pieces) => pieces.iter().all(|it| it.1 == Origin::Operator),
@@ -92,12 +92,12 @@ fn derived<'m>(text: String, values: &[Value<'m>]) -> Value<'m> {
     }
 }
 
-/// A number, or a text that spells one.
+/// Converts a number or a numeric string to `f64`.
 fn number(value: &Value<'_>) -> Option<f64> {
     value.number().or_else(|| value.text().ok()?.parse().ok())
 }
 
-/// `None` if the types differ, and `Some(None)` if the values have no order.
+/// Compares two values: `None` if their types differ, `Some(None)` if they are unordered.
 fn compare(left: &Value<'_>, right: &Value<'_>) -> Option<Option<Ordering>> {
     Some(match (left, right) {
         (Value::NoData(_), _) | (_, Value::NoData(_)) => None,
@@ -108,7 +108,7 @@ fn compare(left: &Value<'_>, right: &Value<'_>) -> Option<Option<Ordering>> {
     })
 }
 
-/// The regular expressions of one rendering. They share a budget, since a loop can compute them.
+/// The regexes compiled in one rendering. They share a budget, since a loop can generate many.
 pub struct Patterns(RegexBudget, BTreeMap<String, regexp::Regex>);
 
 impl Patterns {
@@ -138,7 +138,7 @@ fn join<'m>(separator: &Value<'m>, items: &[Value<'m>]) -> Option<Value<'m>> {
     Some(Value::Text(pieces))
 }
 
-/// As in Go, a space separates two values of which neither is a text.
+/// Go's `print`: concatenates the values, with a space between two that are not strings.
 fn print<'m>(values: &[Value<'m>]) -> Option<Value<'m>> {
     let is_text = |value: &Value<'m>| matches!(value, Value::Text(_));
     let runs = values.chunk_by(|one, next| !is_text(one) && !is_text(next));
@@ -155,7 +155,7 @@ fn without_port(address: &str) -> &str {
     host.unwrap_or(address)
 }
 
-/// Fails if `printf` cannot apply a format to so many values, whatever they are.
+/// Checks that `printf` can apply `format` to this number of values, whatever their types.
 pub(super) fn check_format(format: &str, values: usize) -> Result<(), String> {
     let printed = printf(&Value::own(format), &vec![Value::Number(1.0); values]);
     printed.map(drop).ok_or_else(|| {
@@ -165,7 +165,7 @@ pub(super) fn check_format(format: &str, values: usize) -> Result<(), String> {
     })
 }
 
-/// Unlike Go's, it converts a value that has another type than its verb.
+/// Like Go's `printf`, but converts a value whose type does not match its verb.
 fn printf<'m>(format: &Value<'m>, values: &[Value<'m>]) -> Option<Value<'m>> {
     let [(format, origin)] = <[_; 1]>::try_from(format.pieces().ok()?).ok()?;
     let (mut pieces, mut rest, mut values) = (Vec::new(), format.as_str(), values.iter());

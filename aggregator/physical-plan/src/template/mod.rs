@@ -1,6 +1,6 @@
-//! The common part of Go's `text/template`, for annotations and for the messages of receivers.
+//! The commonly used subset of Go's `text/template`, for annotations and receiver messages.
 //!
-//! The caller supplies the data and takes the output. What comes from alerts keeps its [`Origin`]
+//! The caller supplies the data and receives the output. Text from alerts keeps its [`Origin`]
 //! through all functions, so that the caller can escape it.
 
 mod functions;

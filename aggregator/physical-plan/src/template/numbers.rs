@@ -25,7 +25,7 @@ pub(super) fn float_text(number: f64, verb: &str, precision: Option<usize>) -> S
     }
 }
 
-/// `kind` is the function's name after `humanize`. `None` for a time that Go cannot represent.
+/// Applies the function `humanize` with the suffix `kind`. `None` for a time outside Go's range.
 pub(super) fn humanized(kind: &str, number: f64) -> Option<String> {
     let short = |number| float_text(number, "g", Some(4));
     let scaled = |prefixes: &str, is_beyond: fn(f64) -> bool, step: fn(f64) -> f64| {

@@ -1,4 +1,4 @@
-//! Parses Go templates. No error quotes more than a name, since a template can hold a secret.
+//! Parses Go templates. Errors quote at most a name, since a template may contain a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -8,7 +8,7 @@ use streamgauge_logical_plan::expression::CompileError;
 
 use super::functions;
 
-/// Also bounds the depth of an expression.
+/// The maximum number of parts in one action. This also bounds the depth of an expression.
 const ACTION_PARTS_MAX: usize = 128;
 pub(super) const DEPTH_MAX: usize = 64;
 
@@ -18,10 +18,10 @@ static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(pattern).expect("the pattern is valid")
 });
 
-/// The templates that `define` has named.
+/// The templates declared with `define`, by name.
 pub type Library = BTreeMap<String, Template>;
 
-/// Refuses the name of a placeholder that the data will not have.
+/// A callback that rejects the name of a placeholder that the data will not provide.
 type Check<'c> = &'c dyn Fn(&str) -> Result<(), CompileError>;
 
 #[derive(Debug, Clone, Default)]
@@ -29,7 +29,7 @@ pub struct Template {
     pub nodes: Vec<Node>,
     /// Each use of a variable that the text does not declare, such as `$value` or `$labels.shop`.
     pub placeholders: Vec<String>,
-    /// Prometheus' `title` keeps the capitals inside a word, and Alertmanager's does not.
+    /// True to use Prometheus' `title`, which keeps capitals inside a word, unlike Alertmanager's.
     pub has_prometheus_title: bool,
     includes: BTreeSet<String>,
     unknown_function: Option<String>,
@@ -69,7 +69,7 @@ pub enum Expr {
 }
 
 impl Template {
-    /// Adds what the text defines to `library`. Its placeholders are not checked.
+    /// Parses `text`, and adds the templates it defines to `library`. Placeholders are not checked.
     pub fn parse(text: &str, library: &mut Library) -> Result<Template, String> {
         let parsed = Template::read(text, library, &|_| Ok(()));
         parsed.map_err(|error| format!("{error}, near its line {}", error.line))
@@ -123,7 +123,7 @@ impl Template {
 
 struct Parser<'t> {
     rest: &'t str,
-    /// The text from the beginning of the current action on.
+    /// The text from the start of the current action, used to locate errors.
     action: &'t str,
     /// The remaining tokens of the current action, in reverse.
     tokens: Vec<&'t str>,
@@ -132,7 +132,7 @@ struct Parser<'t> {
     template: Template,
     library: &'t mut Library,
     check: Check<'t>,
-    /// For the error of `check`.
+    /// The suggestion from a failed `check`, to attach to the parse error.
     suggestion: Option<String>,
 }
 
@@ -146,7 +146,7 @@ impl<'t> Parser<'t> {
         Ok(std::mem::replace(&mut self.template, outer))
     }
 
-    /// Reads up to `else`, `end` or the end of the text.
+    /// Parses nodes up to `else`, `end` or the end of the text.
     fn nodes(&mut self, depth: usize) -> Result<Vec<Node>, String> {
         if depth > DEPTH_MAX {
             return Err(format!("it is nested deeper than {DEPTH_MAX}"));
@@ -220,7 +220,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// Reads `define` or `template`, and the name after it.
+    /// Consumes `define` or `template`, and returns the quoted name that follows.
     fn name(&mut self) -> Result<String, String> {
         self.tokens.pop();
         match self.operand()? {
@@ -283,7 +283,7 @@ impl<'t> Parser<'t> {
         }))
     }
 
-    /// The value of each command becomes the last argument of the next.
+    /// Parses a pipeline, in which each command's value becomes the last argument of the next.
     fn pipeline(&mut self) -> Result<Expr, String> {
         let mut piped = None;
         loop {

@@ -1,4 +1,4 @@
-//! Runs a template, within bounds on its work and its depth.
+//! Renders a template, with limits on its steps and nesting depth.
 
 use super::functions::{self, Patterns};
 use super::parse::{Block, DEPTH_MAX, Expr, Library, Node, Template};
@@ -6,15 +6,16 @@ use super::value::{Origin, Value};
 
 const STEPS_MAX: usize = 250_000;
 const REGEX_STEPS: usize = 100;
-/// So much of a value counts as one more step.
+/// The number of bytes of an evaluated value that count as one extra step.
 const STEP_BYTES: usize = 128;
 const NO_LIST: &str = "range needs a list, labels or annotations";
 
-/// Takes a piece of the output, and returns false once it has room for no more.
+/// A callback that receives a piece of the output, and returns false once the output is full.
 type Write<'w> = &'w mut dyn FnMut(&str, Origin) -> bool;
 
 impl Template {
-    /// `data` is the initial value of `.`, and has each placeholder as a field of that name.
+    /// Renders to `write`. `data` is the initial value of `.`, and has a field for each
+    /// placeholder.
     pub fn render(
         &self,
         library: &Library,
@@ -26,7 +27,7 @@ impl Template {
         run.nodes(&self.nodes, data, 0)
     }
 
-    /// Fails for a format of `printf`, or a subject of `range`, that cannot render with any data.
+    /// Rejects a literal `printf` format or `range` subject that would fail with any data.
     pub fn check_literals(&self) -> Result<(), String> {
         let (mut nodes, mut exprs) = (Vec::from_iter(&self.nodes), Vec::new());
         while let Some(node) = nodes.pop() {
@@ -65,7 +66,7 @@ impl Template {
         Ok(())
     }
 
-    /// Fails if the template asks a sample of its data for a field that such data never has.
+    /// Renders with `sample` as data, and fails only if the template reads an unknown field.
     pub fn check_fields(&self, sample: &Value<'_>) -> Result<(), String> {
         let (library, mut discard) = (Library::new(), |_: &str, _| true);
         let mut run = Run::new(&library, sample, &mut discard);
@@ -77,7 +78,7 @@ impl Template {
 struct Run<'t, 'm> {
     library: &'t Library,
     data: &'t Value<'m>,
-    /// The innermost come last.
+    /// The variables in scope, innermost last.
     variables: Vec<(&'t str, Value<'m>)>,
     write: Write<'t>,
     has_room: bool,

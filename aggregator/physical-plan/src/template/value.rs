@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 use super::numbers::float_text;
 
-/// The parts of Go's time layouts and their forms in `strftime`. The first that fits counts.
+/// The elements of Go's time layouts, with their `strftime` equivalents. The first match wins.
 const LAYOUTS: &str = "January=%B Jan=%b Monday=%A Mon=%a MST=%Z 2006=%Y .000000000=%.9f \
     .000000=%.6f .000=%.3f .999999999=%.f .999999=%.f .999=%.f -07:00=%:z -0700=%z Z07:00=%:z \
     Z0700=%z 002=%j 01=%m 02=%d 03=%I 04=%M 05=%S 06=%y 15=%H _2=%e 1=%-m 2=%-d 3=%-I 4=%-M \
@@ -22,9 +22,9 @@ type Fields<'m> = Rc<dyn Fn(&str) -> Option<Value<'m>> + 'm>;
 pub enum Value<'m> {
     Text(Vec<(String, Origin)>),
     Number(f64),
-    /// Functions get the exact number, and the output gets the text.
+    /// A number and its rounded text. Functions use the exact number, and output uses the text.
     Rounded(f64, String),
-    /// A missing value, with its text. It is false, and compares with no other value.
+    /// A missing value, with the text to print. It is false, and unordered with other values.
     NoData(&'static str),
     Bool(bool),
     Time(ZonedDateTime),
@@ -37,22 +37,22 @@ pub enum Value<'m> {
     Object(Fields<'m>),
 }
 
-/// Where a piece of text comes from.
+/// The source of a piece of text, which determines how it is escaped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// The operator's text may have markup.
+    /// Text written by the template's author, which may contain markup.
     Operator,
     Alert,
-    /// An alert's text that may have several lines or be a URL.
+    /// Text from an alert's annotation, which may span several lines or be a URL.
     Annotation,
-    /// An alert's URL, which is percent-encoded already.
+    /// An alert's runbook URL, which is already percent-encoded.
     Runbook,
-    /// The same for the link to its chart, which has its own size limit.
+    /// The link to an alert's chart. It is already percent-encoded, and has its own size limit.
     Link,
 }
 
 impl<'m> Value<'m> {
-    /// A value that a result lacks.
+    /// The value of a field that is missing from a result.
     pub const NO_DATA: Self = Self::NoData("no data");
 
     pub fn own(text: impl Into<String>) -> Self {
@@ -67,7 +67,7 @@ impl<'m> Value<'m> {
         Self::Object(Rc::new(fields))
     }
 
-    /// A value of a result, which prints as `text`.
+    /// Creates a value for a result column, which prints as `text`.
     pub fn shown(number: Option<f64>, text: String) -> Self {
         match number {
             Some(number) => Self::Rounded(number, text),
@@ -77,7 +77,7 @@ impl<'m> Value<'m> {
         }
     }
 
-    /// A value of a result. `text` gives the text of each single value in it.
+    /// Converts a JSON value from a result. `text` formats each scalar in it.
     pub fn of_json(json: &Json, text: &dyn Fn(&Json) -> String) -> Self {
         let of = |it| Self::of_json(it, text);
         match json {
@@ -95,7 +95,7 @@ impl<'m> Value<'m> {
         }
     }
 
-    /// The value as Go prints it.
+    /// Formats the value as Go does, as pieces of text with their origins.
     pub fn pieces(&self) -> Result<Vec<(String, Origin)>, String> {
         Ok(vec![match self {
             Self::Text(pieces) => return Ok(pieces.clone()),
@@ -143,7 +143,7 @@ impl<'m> Value<'m> {
         }
     }
 
-    /// About the memory of a copy.
+    /// The approximate size of a copy, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Text(pieces) => pieces.iter().map(|(text, _)| 32 + text.len()).sum(),
@@ -159,7 +159,7 @@ impl<'m> Value<'m> {
         !is_empty && !matches!(self, Self::Bool(false) | Self::NoData(_))
     }
 
-    /// `None` if it has no such field, or no such method for these arguments.
+    /// Reads a field or calls a method. `None` if there is none with this name and these arguments.
     pub fn member(&self, name: &str, arguments: &[Self]) -> Option<Self> {
         Some(match (self, name, arguments) {
             (Self::Object(fields), _, []) => fields(name)?,

@@ -1,8 +1,8 @@
-//! Finds the lookups that combine can do itself: those that a stream meets before any other
-//! operator with state. `stream/combine/broadcast` does them.
+//! Finds the lookup joins that can run in combine: those that a stream reaches before any other
+//! stateful operator. `stream/combine/broadcast` executes them.
 //!
-//! The tree keeps all its nodes. An aggregate behind such lookups takes tagged partials beside its
-//! rows. Any other operator gets *joined events*, which pass the lookups unchanged:
+//! The tree keeps all its nodes. An aggregate after such lookups accepts tagged partials as well as
+//! rows. Any other operator receives *joined events*, which the lookup nodes forward unchanged:
 //!
 //! ```text
 //! joined event   u8 = 255 | the row that the last step emits
@@ -24,32 +24,33 @@ use super::{
 /// The first byte of a joined event. No column begins with it.
 pub const JOINED_EVENT: u8 = 255;
 
-/// The source partition of the event in which combine tells merge how many rows it has joined.
+/// The reserved source id of the event in which combine reports its join counts to merge.
 ///
 /// ```text
 /// lookups, misses unsigned | until the end, each: node, rows kept, rows left out unsigned
 /// ```
 pub const BROADCAST_COUNTS: i32 = i32::MIN;
 
-/// The way from a scan through its lookups.
+/// The path from a scan through the lookups that combine can run.
 #[derive(Debug)]
 pub struct Broadcast {
     pub scan: usize,
-    /// The projections and lookups, in their order.
+    /// The projection and lookup nodes on the path, in order.
     pub steps: Vec<usize>,
     /// The inputs that are the tables of these lookups.
     pub tables: Vec<usize>,
-    /// The input at the end of the way.
+    /// The operator input that receives the rows at the end of the path.
     pub consumer: Edge,
-    /// Set if the consumer takes a pre-aggregation, whose expressions read the consumer's slots.
+    /// Set if combine can pre-aggregate for the consumer. The expressions read the consumer's
+    /// slots.
     pub partials: Option<Partials>,
-    /// True if a row meets the versions that arrive until the watermark passes its time.
+    /// True if a row must wait for table versions until the watermark passes its time.
     pub awaits_versions: bool,
 }
 
 impl Broadcast {
-    /// The steps that a joined event has taken. They end at the first exchange, because the event
-    /// goes to the partition of its record.
+    /// The steps that combine has applied to a joined event. They stop at the first exchange,
+    /// because the event is sent to the partition of its source record.
     pub fn joined_steps(&self, stages: Option<&Stages>) -> &[usize] {
         let Some(stages) = stages else {
             return &self.steps;
@@ -62,7 +63,7 @@ impl Broadcast {
 }
 
 impl Aggregate {
-    /// True if its rows can be pre-aggregated, as far as its input and its windows decide that.
+    /// True if the aggregate's input and windows allow its rows to be pre-aggregated.
     pub fn has_panes(&self) -> bool {
         !self.takes_retractions
             && match &self.windows {
@@ -73,7 +74,7 @@ impl Aggregate {
 }
 
 impl Calc {
-    /// False if it only copies columns, so that they need not be decoded.
+    /// False if the projection only copies columns, which then need not be decoded.
     #[inline]
     pub fn reads_values(&self) -> bool {
         let is_copy = |output| matches!(output, &Output::Column(_));
@@ -92,7 +93,8 @@ impl Tree {
         if !self.nodes.iter().any(is_lookup) || self.join_windows.is_some() {
             return;
         }
-        // The internal log has the tags, so neither a TTL nor a discovered topic may change them.
+        // Tag every aggregate over rows: tags are stored in the internal log, so they must not
+        // change with a TTL or a newly discovered topic.
         let nodes = self.nodes.iter().enumerate();
         let of_rows = nodes.filter_map(|(at, node)| match &node.kind {
             Kind::Aggregate(it) if !it.takes_partials => Some(at),
@@ -126,7 +128,8 @@ impl Tree {
                 }
                 Kind::Join(join) if is_plain && !node.is_revised => {
                     if let Some(table) = self.table_of(edge.node, join) {
-                        // A clock passes a record's time at once.
+                        // With clock time there is no wait: the clock passes a record's time at
+                        // once.
                         awaits_versions = is_sorted && !input.event_time.follows_clock();
                         tables.push(table);
                         steps.push(edge.node);
@@ -148,8 +151,9 @@ impl Tree {
         None
     }
 
-    /// `None` unless the node is an aggregate that takes joined rows in any order. With a TTL, a
-    /// row that does not wait for the watermark could keep a group from expiring.
+    /// The pre-aggregation for `node`; `None` unless it is an aggregate that accepts joined rows in
+    /// any order. A TTL rules that out: a row that skips the watermark wait could keep a group from
+    /// expiring.
     fn partials_for(&self, node: usize) -> Option<Partials> {
         let Kind::Aggregate(it) = &self.nodes[node].kind else {
             return None;
@@ -165,7 +169,7 @@ impl Tree {
         })
     }
 
-    /// The input of a lookup's table, if that is one topic whose records are the versions.
+    /// The input number of a lookup's table, if it is one topic whose records are the row versions.
     fn table_of(&self, node: usize, join: &Join) -> Option<usize> {
         let is_of_table = |(_, it): &(usize, &Scan)| it.parent.node == node && it.parent.side == 1;
         let mut scans = self.scans.iter().enumerate().filter(is_of_table);
@@ -186,7 +190,7 @@ fn has_cells(output: &Output) -> bool {
 }
 
 impl View {
-    /// The columns that the view makes of a row. `None` if it leaves the row out, or fails.
+    /// Applies the view to a row. Returns `None` if the row is filtered out or evaluation fails.
     #[inline]
     pub fn columns<'r>(
         &self,

@@ -1,4 +1,4 @@
-//! Turns change events into the changes of rows, which `stream/operators/change_table` applies.
+//! Converts CDC events to row changes, which `stream/operators/change_table` applies.
 //!
 //! ```text
 //! event    until the end, each a change
@@ -33,12 +33,12 @@ use super::Upsert;
 use super::scan::{NO_BEFORE, Reader};
 use crate::events::tuple::JsonObject;
 
-/// PostgreSQL stores values apart only if their row exceeds about 2 KB, and the largest first. Rows
-/// and values whose JSON is no longer than this do not get Debezium's placeholder.
+/// PostgreSQL stores values out of line (TOAST) only in rows above about 2 KB, largest first. So
+/// Debezium uses no placeholder for rows and values whose JSON is within these sizes.
 const SMALL_ROW_BYTES: usize = 1_024;
 const SMALL_VALUE_BYTES: usize = 128;
 
-/// How a scan reads change events. The input's own decoder reads the JSON of their rows.
+/// A scan's settings for reading change events. The input's own decoder reads the rows in them.
 #[derive(Debug)]
 pub struct ChangeEvents {
     pub dialect: Dialect,
@@ -46,24 +46,24 @@ pub struct ChangeEvents {
     pub primary_key: Vec<String>,
     /// The columns with a declared type.
     pub typed: Vec<String>,
-    /// The databases and the tables whose events count.
+    /// Patterns for the databases and the tables whose events are included.
     pub included: [Option<Regex>; 2],
-    /// The filter that follows the table.
+    /// The filter that is applied after the changes have been applied to the table.
     pub later_filter: Option<Expression>,
 }
 
 /// The change of one row.
 #[derive(Clone, Debug, Default)]
 pub struct Change<'a> {
-    /// `None` if it has the time of its record's event.
+    /// The event time; `None` to use that of the event that contains this change.
     pub time: Option<i64>,
-    /// [`Event::order`], and then the record's timestamp.
+    /// The sort key: [`Event::order`], followed by the record's timestamp.
     pub order: [i64; 5],
     pub table: &'a [u8],
     /// True if the identity is the whole row, which the table may hold several times.
     pub is_keyless: bool,
-    /// True if rows of different tables may have the same identity. Debezium's keys are unique in
-    /// their topic, and a row's table may change: from a partitioned table to one of its parts.
+    /// True if rows of different tables may share an identity. False for Debezium: its keys are
+    /// unique in their topic, and a row may move from a partitioned table to one of its partitions.
     pub is_per_table: bool,
     pub identity: &'a [u8],
     pub row: &'a [u8],
@@ -75,24 +75,23 @@ pub enum Action<'a> {
     Set {
         /// See [`crate::events::Input::version_time`].
         has_substitute_time: bool,
-        /// True if the row fails the filter, and has no value that a later change would leave out.
+        /// True if the row fails the filter, and has no large value that a later change could omit.
         is_expendable: bool,
-        /// The members that the job reads, if a later change may be a patch.
+        /// The members that the job reads, as JSON. Set if a later change may patch this row.
         document: Option<&'a str>,
-        /// The members that keep their earlier values. They are NULL in the row.
+        /// The members that keep their previous values. They are NULL in this change's row.
         unchanged: Vec<&'a str>,
     },
-    /// The row has only the columns of the record.
+    /// A partial update. The change's row has only the columns from the record's key and metadata.
     Patch(&'a str),
     Delete {
         /// Set if an update has changed the primary key.
         new_identity: Option<&'a [u8]>,
     },
-    /// Comes from another merge task. The row is a move; see
-    /// `stream/operators/change_table/moves.rs`.
+    /// A row that another merge task has moved here; see `stream/operators/change_table/moves.rs`.
     Inherit,
-    /// Comes from a sequencer, and stands for a move that a peer will send. `onward` is the
-    /// identity whose task awaits this row next.
+    /// Sent by a sequencer to announce a move that a peer will send. `onward` is the identity whose
+    /// task awaits this row next.
     Await { onward: Option<&'a [u8]> },
     /// An upsert's deletion, which need not match a row.
     Tombstone,
@@ -101,13 +100,13 @@ pub enum Action<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// The table within which the identity is unique, or nothing.
+    /// The table within which the identity is unique; empty if it is unique across tables.
     #[inline]
     pub fn scope(&self) -> &'a [u8] {
         if self.is_per_table { self.table } else { &[] }
     }
 
-    /// The identity to which a delete of Debezium passes the large values of its row.
+    /// For a Debezium delete caused by a key change: the identity that inherits its large values.
     pub fn moves_to(&self) -> Option<&'a [u8]> {
         match self.action {
             Action::Delete { new_identity } if !self.is_per_table => new_identity,
@@ -230,7 +229,7 @@ impl ChangeEvents {
         names.all(|(only, name)| only.iter().all(|it| it.is_match(name)))
     }
 
-    /// Appends the changes of a record, and returns the latest of their event times. `seen` gets a
+    /// Appends the changes of a record, and returns their latest event time. Fills `seen` with a
     /// field for each slot, which is NULL unless one of the new rows has a value there.
     pub fn read(
         &self,
@@ -239,7 +238,7 @@ impl ChangeEvents {
         seen: &mut Vec<Field<'_>>,
         out: &mut Vec<u8>,
     ) -> Result<i64, Unread> {
-        // A tombstone follows each delete event, for the sake of compaction.
+        // Skip tombstones: one follows each delete event, only for log compaction.
         let value = record.value.filter(|it| !it.trim_ascii().is_empty());
         let json = self.envelope.to_json(value.ok_or(DecodeError::NoData)?)?;
         let has_type = |name: &str| self.typed.iter().any(|typed| typed == name);
@@ -284,12 +283,12 @@ struct Writer<'w> {
 struct Key {
     identity: Vec<u8>,
     is_keyless: bool,
-    /// The key of the row's results.
+    /// The key as it appears in the row's results.
     shown: Vec<u8>,
 }
 
 impl Writer<'_> {
-    /// Returns the event time of the new row, if there is one.
+    /// Appends one change. Returns the event time of its new row, if it has one.
     fn put(
         &self,
         change: &RowChange<'_>,
@@ -321,7 +320,8 @@ impl Writer<'_> {
         Ok(None)
     }
 
-    /// `before` is set for an update, which may lack the old row.
+    /// Appends an insert or update, and returns its event time. `before` is `Some` for an update,
+    /// and `Some(None)` if the update lacks the old row.
     fn put_row(
         &self,
         after: &str,
@@ -337,7 +337,7 @@ impl Writer<'_> {
         let (mut object, before) = (Object::of(after), before.flatten());
         if self.events.dialect == Dialect::Debezium && !self.event.is_document {
             if let Some(before) = before.filter(|_| key.is_keyless) {
-                // Without a key, the old row is whole.
+                // Fill placeholders from the old row, which is complete for a keyless table.
                 let lacking = object.0.iter().filter(|(_, value)| is_placeholder(value));
                 let lacking = Vec::from_iter(lacking.map(|(name, _)| name.clone()));
                 if !lacking.is_empty() {
@@ -423,8 +423,8 @@ impl Writer<'_> {
         change.encode(out);
     }
 
-    /// A row is identified by the first of: a declared primary key, the one that the event names,
-    /// the record's key, a document's `_id`, and all its values.
+    /// Returns a row's key: the first available of a declared primary key, the primary key that the
+    /// event names, the record's key, a document's `_id`, and all the row's values.
     fn key(&self, row: Option<&str>) -> Result<Key, Unread> {
         let of_record = self.record.key.filter(|_| self.event.has_row_key);
         let declared = &self.events.primary_key;
@@ -439,7 +439,7 @@ impl Writer<'_> {
             return Ok(Key::new(identity, key.to_vec()));
         };
         let mut row = Object::of(json);
-        // Maxwell's keys have the names in lower case.
+        // Ignore case, because Maxwell lower-cases the column names in its keys.
         let in_row = |name: &str| {
             let mut names = row.0.iter().map(|(name, _)| &**name);
             names.find(|own| own.eq_ignore_ascii_case(name))
@@ -451,7 +451,7 @@ impl Writer<'_> {
             (declared, _) => (Some(declared.iter().map(|it| &**it).collect()), None),
         };
         let Some(columns) = columns else {
-            // A column that was added later is NULL in the old row of a change.
+            // Ignore NULLs: a column that was added later is NULL in the old row of a change.
             row.0.retain(|(_, value)| value != "null");
             return Ok(Key {
                 identity: row.into_canonical().into(),
@@ -484,7 +484,7 @@ impl Key {
     }
 }
 
-/// A key with one field is that field's value, so that its column may be renamed.
+/// Reduces a single-field key to that field's value, so that it survives a column rename.
 fn only_field(key: String) -> Vec<u8> {
     if let [(_, only)] = &Object::of(&key).0[..] {
         return only.as_bytes().to_vec();

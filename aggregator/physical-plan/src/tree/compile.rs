@@ -1,5 +1,5 @@
 //! Compiles a logical plan from the root down. Each operator compiles its expressions, and then
-//! asks its input for the columns that they and the operators above it use.
+//! requests from its input the columns that they and the operators above it use.
 //!
 //! `inputs.rs` compiles the scans; `stateless.rs`, `stateful.rs` and `join.rs` the operators.
 
@@ -23,7 +23,7 @@ use super::{Calc, Edge, Kind, Lateness, Losers, Node, Output, Tree};
 use crate::events::Conditions;
 use crate::plan::Aggregation;
 
-/// A column that an operator asks of its input: the number of a named input there, and the place.
+/// A column that an operator requires: the number of a named input, and the column's origin in it.
 pub type Wanted = (usize, Origin);
 
 pub(super) struct Compiler<'c> {
@@ -32,12 +32,12 @@ pub(super) struct Compiler<'c> {
     pub diagnostics: Vec<Diagnostic>,
     pub state_format: StateFormat,
     pub compilation: Compilation,
-    /// The scans whose record keys a join compares with values, and so must not stay encoded.
+    /// The scans whose record keys must be decoded, because a join compares them with values.
     pub decoded_keys: Vec<*const Scan>,
     pub tree: Tree,
 }
 
-/// The rows of a compiled relation, which have yet to get their consumer.
+/// The output of a compiled relation, not yet connected to its consumer.
 #[derive(Default)]
 pub(super) struct Stream {
     pub scans: Vec<usize>,
@@ -45,7 +45,7 @@ pub(super) struct Stream {
     pub delay_ms: i64,
 }
 
-/// What the operators above a relation need of its time.
+/// The requirements, mostly about time, that the operators above a relation pass down to it.
 #[derive(Clone, Default)]
 pub(super) struct Need {
     pub lateness: Option<Lateness>,
@@ -53,29 +53,29 @@ pub(super) struct Need {
     pub waits: bool,
     /// True below the right side of a temporal join.
     pub is_table: bool,
-    /// True for a table whose record key is compared with a value, and so must not stay encoded.
+    /// True for a table whose record key must be decoded, because it is compared with a value.
     pub decodes_key: bool,
-    /// For a table: the time of its versions, unless it has its own.
+    /// For a table: the stream's time, which its versions use unless the table declares its own.
     pub stream_time: Option<StreamTime>,
     /// True for a table that is looked up as of an event time.
     pub awaits_versions: bool,
-    /// True if the order of the rows is that of the results.
+    /// True if the order of the rows determines the order of the results.
     pub is_ordered: bool,
     /// Set between an aggregate and the scan that pre-aggregates for it.
     pub partials: Option<Request>,
     /// True between an outer join and a scan whose rows it keeps even without a time.
     pub has_nullable_time: bool,
-    /// True if a sort is to go by all digits of the times.
+    /// True if a sort must use the times' full precision, below the millisecond.
     pub is_exact: bool,
-    /// Set between a filter and the scan of change events right below it.
+    /// A filter's condition, passed down to the scan of change events directly below it.
     pub later_filter: Option<Scalar>,
 }
 
-/// The slots of an operator.
+/// The columns that an operator reads from its input, each assigned to a slot.
 pub(super) struct Slots(pub Projection);
 
 impl Tree {
-    /// Also returns the aggregation at the root, if there is one.
+    /// Compiles a logical plan to a tree. Also returns the aggregation at its root, if any.
     pub fn compile(
         declaration: &Declaration,
         plan: &LogicalPlan,
@@ -114,7 +114,7 @@ impl Tree {
         }
         let mut scans = plan.root.scans();
         tree.has_one_topic = tree.inputs.len() == 1 && scans.all(|it| !it.has_several_topics());
-        // A view that is used twice has its errors twice.
+        // Deduplicate the errors: a view that is used twice reports each of them twice.
         diagnostics.sort_by_key(|diagnostic| (diagnostic.line, diagnostic.column));
         diagnostics.dedup();
         match diagnostics.is_empty() {
@@ -163,7 +163,7 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    /// Compiles a relation into rows that have exactly these columns.
+    /// Compiles a relation into operators whose output has exactly the `wanted` columns.
     pub fn relation(&mut self, relation: &Relation, wanted: &[Wanted], need: Need) -> Stream {
         let input = || &relation.inputs[0];
         let first_node = self.tree.nodes.len();
@@ -175,7 +175,7 @@ impl<'c> Compiler<'c> {
                 {
                     self.scan(input(), scan, Some(condition), wanted, need)
                 }
-                // The rows of change events are filtered after their table, which completes them.
+                // Filter change events only after their table has completed the rows.
                 Operator::Scan(_)
                     if !need.is_table && self.needs_rows(input(), condition) == Some(false) =>
                 {
@@ -218,7 +218,7 @@ impl<'c> Compiler<'c> {
         rows
     }
 
-    /// Projects rows that have the columns of `slots`, and then so many added ones.
+    /// Adds a projection over rows that have the columns of `slots`, followed by `added` more.
     pub fn calc(
         &mut self,
         rows: Stream,
@@ -234,7 +234,7 @@ impl<'c> Compiler<'c> {
         self.calc_over(rows, names, outputs)
     }
 
-    /// Adds no operator if the rows are as they should be.
+    /// Adds a projection to `outputs`, unless it would leave the rows unchanged.
     pub fn calc_over(&mut self, rows: Stream, names: Vec<String>, outputs: Vec<Output>) -> Stream {
         let is_in_place =
             |(at, output): (usize, &Output)| matches!(output, Output::Column(slot) if *slot == at);
@@ -296,7 +296,7 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    /// Empty slots for the expressions over a relation.
+    /// Creates an empty set of slots for compiling expressions over `relation`.
     pub fn slots_over(&self, relation: &Relation) -> Slots {
         let mut naming = Naming::of_scope(relation.typed_scope(self.tree.has_legacy_planner));
         naming.has_legacy_planner = self.tree.has_legacy_planner;
@@ -316,7 +316,8 @@ impl<'c> Compiler<'c> {
         match &relation.operator {
             Operator::Scan(scan) => Vec::from_iter(time_field_of(
                 first,
-                // A column that may hold no times is compared and joined as it is.
+                // Ignore the scan's optional time: a column that may hold no times is compared and
+                // joined unconverted.
                 &match scan.has_optional_time {
                     true => self.declaration.time_source(),
                     false => self.time_of(scan),
@@ -359,8 +360,8 @@ impl<'c> Compiler<'c> {
         )
     }
 
-    /// A filter over rows. It ends at the first part of an `AND` that is NULL, so the parts after
-    /// that cannot make the record unreadable.
+    /// Compiles a filter as a list of conjuncts. Evaluation stops at the first that is NULL, so
+    /// later ones cannot make the record unreadable.
     pub fn conditions(&mut self, condition: &Scalar, projection: &mut Projection) -> Conditions {
         if self.tree.has_legacy_planner && !self.tree.is_flat {
             return Conditions(Vec::from_iter(self.condition(condition, projection)));
@@ -370,7 +371,7 @@ impl<'c> Compiler<'c> {
         Conditions(parts.map(|part| part.whole.expression).collect())
     }
 
-    /// Notes the error in an expression, if it has one.
+    /// Returns the compiled value, or records the error as a diagnostic and returns `None`.
     pub fn take<T>(
         &mut self,
         place: &Text,
@@ -416,7 +417,7 @@ impl Slots {
         self.0.naming.slot(FlowColumn::Of(input, origin))
     }
 
-    /// The columns so far, by slot.
+    /// The columns requested so far, in slot order.
     pub fn wanted(&self) -> Vec<Wanted> {
         let columns = self.0.naming.columns.iter().flatten();
         let wanted = columns.filter_map(|column| match column {

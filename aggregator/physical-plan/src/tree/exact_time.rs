@@ -1,7 +1,7 @@
-//! The digits of an event time below the millisecond.
+//! Sub-millisecond precision of event times.
 //!
-//! Positions and watermarks have whole milliseconds. An operator that orders or compares times also
-//! asks its input for the column with the event time, and reads the further digits from there.
+//! Positions and watermarks are whole milliseconds. An operator that sorts or compares times also
+//! requests the event time column from its input, and reads the remaining digits from it.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::value::Value;
@@ -14,15 +14,15 @@ use super::{Node, Tree};
 use crate::events::{field_at, split_source};
 
 impl Compiler<'_> {
-    /// The column that has the times of a relation's rows. `None` if that is not known, or if its
-    /// type has no further digits.
+    /// The column that holds the event time of a relation's rows. `None` if it is unknown, or if
+    /// its type has no sub-millisecond digits.
     pub(super) fn time_column(&self, relation: &Relation) -> Option<Wanted> {
         self.state_format.has_exact_times().then_some(())?;
         let named = self
             .time_fields(relation, 0)
             .into_iter()
             .map(|it| (it.input, it.path));
-        // `*` passes a field on without naming it.
+        // Also try the scans' time fields, which `*` passes on without naming them.
         let scans = relation.all().into_iter().filter(|it| it.inputs.is_empty());
         let unnamed = scans
             .flat_map(|it| self.time_fields(it, 0))
@@ -34,7 +34,7 @@ impl Compiler<'_> {
             .find(|(input, origin)| self.is_time(relation, &ColumnRef::Of(*input, origin.clone())))
     }
 
-    /// True if each row has the time that its scan has read from this column.
+    /// True if each row's event time is still the one that its scan read from `column`.
     fn is_time(&self, relation: &Relation, column: &ColumnRef) -> bool {
         match (&relation.operator, relation.source_of(column), column) {
             (Operator::Scan(scan), _, ColumnRef::Of(_, Origin::Path(path))) => {
@@ -65,7 +65,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// Gives the [`Compiler::time_column`] of an only input a slot.
+    /// Assigns a slot to the [`Compiler::time_column`] of an operator's only input.
     pub(super) fn time_slot(&self, input: &Relation, slots: &mut Slots) -> [Option<usize>; 2] {
         [self.time_column(input).map(|it| slots.slot(it)), None]
     }
@@ -89,12 +89,12 @@ impl Node {
         self.time_columns != [None; 2]
     }
 
-    /// The nanoseconds by which a row of this side is later than its event time.
+    /// The sub-millisecond part of a row's event time, in nanoseconds.
     #[inline]
     pub fn nanos(&self, side: usize, event_time: i64, row: &[u8]) -> u32 {
         match self.time_columns[side].and_then(|column| field_at(row, column)) {
             Some(Field::Value(Value::Int(same))) if same == event_time => 0,
-            // A time zone shifts a wall-clock time by whole seconds.
+            // Allow a difference of whole seconds, by which a time zone shifts a local time.
             Some(Field::Value(value)) => value
                 .exact_time()
                 .filter(|it| it.0.abs_diff(event_time) % 1_000 == 0)
@@ -111,7 +111,8 @@ impl Node {
 }
 
 impl Tree {
-    /// Like [`Node::lacks_time`] for an event. It moves no watermark, and is never late.
+    /// Like [`Node::lacks_time`], for an event. Such an event moves no watermark, and is never
+    /// late.
     pub fn lacks_time(&self, source: i32, event: &[u8]) -> bool {
         is_null(
             event,

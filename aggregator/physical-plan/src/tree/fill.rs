@@ -18,7 +18,7 @@ pub struct Fill {
     pub bucket_slot: usize,
     pub bucket_of: Output,
     pub bounds: Vec<FillBound<Output>>,
-    /// By slot: the value in a gap. `None` for a column of the group.
+    /// For each slot: the value with which to fill a gap. `None` for a group column.
     pub blanks: Vec<Option<Value<'static>>>,
 }
 
@@ -54,7 +54,8 @@ impl Compiler<'_> {
         self.calc(rows, &slots, 0, outputs)
     }
 
-    /// An aggregate has its value over no rows.
+    /// The value of `column` in a gap: an aggregate's result over no rows, `None` for a group
+    /// column, and otherwise NULL.
     fn blank(&self, input: &Relation, column: &Origin) -> Option<Value<'static>> {
         let (Operator::Aggregate(aggregate), Origin::Path(path)) = (&input.operator, column) else {
             return Some(Value::Null);

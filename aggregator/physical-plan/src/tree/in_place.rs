@@ -1,5 +1,5 @@
-//! Which state of a tree can go on in another one, whose query differs in its TTLs or in the
-//! columns of its last aggregation.
+//! Decides which state of a tree carries over to another tree, whose query differs in its TTLs or
+//! in the columns of its last aggregation.
 
 use std::mem::discriminant;
 
@@ -9,11 +9,11 @@ use super::{Aggregate, Edge, Kind, Tree};
 
 const OTHER_PARTITIONS: &str = "its keys would lie in other partitions";
 
-/// For each column of a new row: its position in the old row, unless that lacks it.
+/// For each column of a new row: its position in the old row, or `None` if it is new.
 pub type ColumnMap = Vec<Option<usize>>;
 
 impl Tree {
-    /// The aggregation without a window whose rows are the results.
+    /// The root operator, if it is an aggregation without a window.
     pub fn running_total(&self) -> Option<&Aggregate> {
         match &self.nodes.last()?.kind {
             Kind::Aggregate(root) if root.firing == Firing::Continuous => Some(root),
@@ -21,8 +21,8 @@ impl Tree {
         }
     }
 
-    /// The nodes that do the same work here and in `new`. The node that orders the upserts of a
-    /// declared key has no successor if `new` has a TTL.
+    /// Pairs each node with the node that does the same work in `new`. The node that orders the
+    /// upserts of a declared key has no successor if `new` has a TTL.
     pub fn successors(&self, new: &Tree) -> Vec<(usize, usize)> {
         let [mut old, mut new] = [self, new].map(Tree::working_nodes);
         let roots = old.pop().zip(new.pop());
@@ -36,7 +36,7 @@ impl Tree {
         working.map(|(at, _)| at).collect()
     }
 
-    /// Says why, unless the state of `old` suffices for this tree and lies in the right partitions.
+    /// Checks that the state of `old` suffices for this tree, and is in the right partitions.
     pub fn continue_from(&self, old: &Tree) -> Result<(), &'static str> {
         let pairs = old.successors(self);
         let is_alike = |(before, after): &(usize, usize)| {
@@ -58,7 +58,7 @@ impl Tree {
             let root = tree.nodes.last();
             root.map(|root| (root.names.clone(), root.slots.clone()))
         };
-        // Columns without a name are told apart only by their order.
+        // Metadata columns have no names, so the old aggregates must keep their order.
         let (known, calls) = (&before.aggregation, &after.aggregation);
         let has_same_names = !(before.reads_metadata || after.reads_metadata)
             || calls.aggregate_texts.starts_with(&known.aggregate_texts);
@@ -86,8 +86,8 @@ impl Tree {
         })
     }
 
-    /// True if the stored rows of a node can get other columns. The rows of a table cannot, since
-    /// they would lack a new column until each was written again.
+    /// True if a node's stored rows can be mapped to different columns. A lookup table's cannot,
+    /// since they would lack a new column until each was written again.
     fn can_map_rows(&self, old: &Tree, (before, after): (usize, usize)) -> bool {
         let node = &self.nodes[after];
         let table = |tree: &Tree, node| tree.column_names(Edge { node, side: 1 }).join("\n");
@@ -107,7 +107,7 @@ impl Tree {
         Vec::from_iter(node.slots[edge.side].iter().map(|it| &*node.names[*it]))
     }
 
-    /// How the rows of an edge of `old` become those of an edge here. `None` if they stay the same.
+    /// Maps the columns of `edge` to those of `before` in `old`. `None` if they are the same.
     pub fn column_map(&self, edge: Edge, old: &Tree, before: Edge) -> Option<ColumnMap> {
         let (names, known) = (self.column_names(edge), old.column_names(before));
         let places = names.iter().enumerate().map(|(at, name)| {
@@ -128,8 +128,8 @@ impl Tree {
         self.column_map(way.consumer, old, old.broadcast(way.scan)?.consumer)
     }
 
-    /// For each aggregate of the running total: its position in `old`, unless it is new. The time
-    /// of a lone aggregate's results does not count.
+    /// For each aggregate of the running total: its position in `old`, or `None` if it is new.
+    /// Omits a lone aggregate's hidden timestamp aggregate.
     pub fn predecessors(&self, old: &Tree) -> Vec<Option<usize>> {
         let Some((before, after)) = old.running_total().zip(self.running_total()) else {
             return Vec::new();

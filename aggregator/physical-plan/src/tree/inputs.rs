@@ -21,14 +21,14 @@ use crate::events::{Input, is_in_key};
 
 impl Compiler<'_> {
     pub fn can_filter_records(&self, scan: &Relation, condition: &Scalar) -> bool {
-        // A later event may need the values of a row that fails the condition.
+        // Do not filter change events early: a later one may need the values of a failing row.
         let has_events = scan.scans().any(|it| it.changelog.dialect().is_some());
         self.tree.has_legacy_planner
             || (self.needs_rows(scan, condition)).is_none_or(|needs| !needs && !has_events)
     }
 
-    /// True if the condition reads a column that only the rows of a scan have, not its records.
-    /// `None` if it has an error.
+    /// True if the condition reads a column that exists only once a record has become a row: the
+    /// event time or a key field. `None` if the condition does not compile.
     pub fn needs_rows(&self, scan: &Relation, condition: &Scalar) -> Option<bool> {
         let mut slots = self.slots_over(scan);
         let has_key_fields = scan.scans().any(|it| self.has_key_fields(it));
@@ -116,7 +116,7 @@ impl Compiler<'_> {
                 ..Naming::of_table(Some(&relation.name), &scan.schema)
             });
             let filter = filter.and_then(|it| self.condition(it, &mut projection));
-            // Reading them shows whether a record has them after all.
+            // Unless the format fixes its fields, read `absent_fields` to detect records with them.
             let has_fixed_fields = match source.format {
                 Format::Lines(lines) => !matches!(
                     lines,
@@ -131,7 +131,7 @@ impl Compiler<'_> {
             let later_filter = need.later_filter.as_ref();
             let later_filter = later_filter.and_then(|it| it.compile(&mut projection).ok());
             let partials = (need.partials.as_ref()).map(|it| self.partials(it, &mut projection));
-            // The job's time field is that of its streams.
+            // The job's time field applies only to streams, not to a lookup's table.
             let time = match need.is_table && scan.time.is_none() {
                 true => TimeSource::default(),
                 false => self.time_of(scan),
@@ -149,7 +149,7 @@ impl Compiler<'_> {
             };
             let event_time = EventTime::compile(&time, &mut projection);
             let mut event_time = self.take(&time.place(), field, event_time);
-            // The job that makes the results holds the watermark back until they are final.
+            // The upstream job holds back the watermark until its results are final.
             let ends_with_window = scan.has_results
                 && !need.is_table
                 && (scan.has_rows || event_time.as_ref().is_some_and(EventTime::is_end_of_result));
@@ -226,7 +226,7 @@ impl Compiler<'_> {
                 ends_with_window,
                 waits: ends_with_window || need.waits && is_waited_for,
                 lateness: match ends_with_window {
-                    // The result that such a record revises may be forgotten.
+                    // Behind the watermark, the result that a record revises may have been dropped.
                     true => Some(Lateness::After(0)),
                     false => need.lateness.clone().filter(|_| is_waited_for),
                 },
@@ -249,7 +249,7 @@ impl Compiler<'_> {
         self.calc(all, &slots, usize::from(adds_key), outputs)
     }
 
-    /// Also returns the format of the rows.
+    /// Returns how the scan interprets records as changes, and the format of their rows.
     fn changes(
         &mut self,
         scan: &logical::Scan,
@@ -264,7 +264,7 @@ impl Compiler<'_> {
                 format,
                 Format::ConnectJson | Format::Avro | Format::Protobuf | Format::JsonSchema
             );
-            // The versions in a lookup's table are ordered by their times.
+            // A lookup's table needs no ordered upserts: it orders its versions by time.
             let is_ordered = (has_schema || self.state_format.has_level_35_defaults())
                 && !need.is_table
                 && self.decodes_keys(scan, source);
@@ -308,7 +308,8 @@ impl Compiler<'_> {
             || bindings.results.contains(topic)
     }
 
-    /// See [`Scan::keys`]. Another job's results have one spelling for each key.
+    /// True if the scan needs [`Scan::keys`]. Another job's results do not, because each of their
+    /// keys has only one encoding.
     fn decodes_keys(&self, scan: &logical::Scan, source: &Source) -> bool {
         let is_raw = scan.key_format.as_deref() == Some("raw");
         !self.tree.has_legacy_planner
@@ -316,7 +317,7 @@ impl Compiler<'_> {
                 || scan.changelog == ChangelogMode::Upsert && !self.is_derived(source) && !is_raw)
     }
 
-    /// The name with which the time field of a scan may begin.
+    /// The alias that may qualify the name of a scan's time field.
     pub fn time_alias<'r>(
         &'r self,
         relation: &'r Relation,

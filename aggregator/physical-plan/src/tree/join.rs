@@ -1,4 +1,4 @@
-//! Compiles a join: its keys, what it needs of the time of its inputs, and the delay that it adds.
+//! Compiles a join: its keys, its time requirements on its inputs, and the delay that it adds.
 
 use std::collections::BTreeSet;
 use std::ptr::from_ref;
@@ -27,11 +27,11 @@ impl Compiler<'_> {
         let [left, right] = [&relation.inputs[0], &relation.inputs[1]];
         self.check_versions(relation, join);
         let (mut slots, width) = (self.slots_over(relation), left.scope().len());
-        // Dead letters show the columns in the order of their slots, and so the keys first.
+        // Compile the keys first, so that they lead in dead letters, which list columns by slot.
         let condition =
             (!self.tree.has_legacy_planner).then(|| self.join_condition(join, width, &mut slots));
         let outputs = wanted.iter().map(|column| match column.1 {
-            // The left row may be missing.
+            // Take the window columns from either side, since the left row may be missing.
             _ if join.bound == JoinBound::Window
                 && position_among(column, JOIN_WINDOW_COLUMNS).is_some() =>
             {
@@ -77,7 +77,8 @@ impl Compiler<'_> {
             ..join.clone()
         };
         let ([mut of_left, mut of_right], kept_ms, delay_ms) = self.join_timing(join, need.clone());
-        // YAML's `time` requires the field, and so does an operator above that goes by time.
+        // Allow a NULL time only in SQL, and only if no operator above uses event time. YAML's
+        // `time` requires the field.
         let pads = self.declaration.sql.is_some() && need.lateness.is_none() && !need.waits;
         of_left.has_nullable_time =
             pads && times[0].is_some() && join.kind.keeps_left() && left.has_plain_records();
@@ -94,7 +95,7 @@ impl Compiler<'_> {
         let first_input = self.tree.inputs.len();
         self.note_compared_keys(relation, join);
         let left_rows = self.relation(left, &columns[0], of_left);
-        // A join in the left side may have decoded a key.
+        // Check again, because a join in the left input may have marked a key for decoding.
         self.note_compared_keys(relation, join);
         let (lookup, right_rows) = match shape {
             Some(shape) => {
@@ -143,8 +144,8 @@ impl Compiler<'_> {
         self.add_node(Kind::Calc(calc), slots.names(), joined, vec![rows])
     }
 
-    /// Has a record key decoded if an equality compares it with anything but an encoded key. For
-    /// the table of a lookup, [`Compiler::access`] decides.
+    /// Marks a scan's record key for decoding if an equality compares it with anything but an
+    /// encoded key. For the table of a lookup, [`Compiler::access`] decides.
     fn note_compared_keys(&mut self, relation: &Relation, join: &logical::Join) {
         let is_current = self.state_format.has_level_35_defaults() && !self.tree.has_legacy_planner;
         for part in join.on.conjuncts().iter().filter(|_| is_current) {
@@ -168,7 +169,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// `first_input` is the first input of the join's left side, which has `width` tables.
+    /// Determines how a lookup finds rows in its table. `first_input` is the first input of the
+    /// join's left side, which has `width` tables.
     fn access(
         &self,
         ([left, right], residual): (&[JoinKey; 2], &Conditions),
@@ -178,7 +180,7 @@ impl Compiler<'_> {
         let is_key = |part: &(Expression, bool)| is_record_key(&part.0, &slots.0);
         let has_decoded_keys =
             (self.tree.inputs.iter().skip(first_input)).any(|it| it.rows.key.is_some());
-        // Two record keys are equal in their encoded form too.
+        // Two encoded record keys can be compared without decoding them.
         let needs_value = |(left, right)| is_key(right) && (has_decoded_keys || !is_key(left));
         let is_current = self.state_format.has_level_35_defaults();
         let parts = Vec::from_iter(&residual.0);
@@ -193,8 +195,9 @@ impl Compiler<'_> {
         }
     }
 
-    /// Lets the queue in front of a join pass each row on as soon as the watermark has reached it.
-    /// A row that an outer join below emits later passes at once.
+    /// Removes the delay of the sort or interleave in front of a join, so that it emits each row
+    /// once the watermark reaches it. A row that an outer join below emits later is emitted at
+    /// once.
     pub fn release_undelayed(&mut self, rows: &Stream) {
         let below = self.tree.nodes.iter_mut().rev();
         let mut queues = below.skip_while(|node| matches!(node.kind, Kind::Calc(_)));
@@ -208,7 +211,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// Divides the condition into the equalities between the two sides, and the rest.
+    /// Splits the join condition into the equi-join keys of each side and the residual conditions.
     fn join_condition(
         &mut self,
         join: &logical::Join,
@@ -236,7 +239,7 @@ impl Compiler<'_> {
                 residual.push(whole.expression);
                 continue;
             };
-            // `=` takes 1 and "1" as equal.
+            // `=` treats 1 and "1" as equal, so keys whose types may differ are compared as text.
             let types = sides.each_ref().map(|side| side.declared_type());
             let may_differ = types
                 .iter()
@@ -252,7 +255,8 @@ impl Compiler<'_> {
         (keys, Conditions(residual))
     }
 
-    /// The requirements on both inputs, the [`Join::kept_ms`], and the delay that it adds.
+    /// Returns the requirements on both inputs, [`Join::kept_ms`], and the delay that the join
+    /// adds.
     fn join_timing(&self, join: &logical::Join, need: Need) -> ([Need; 2], Option<i64>, i64) {
         let both = |need: Need| [need.clone(), need];
         let table = Need {
@@ -295,7 +299,7 @@ impl Compiler<'_> {
     }
 }
 
-/// See [`Join::nearest`].
+/// The sort keys for [`Join::nearest`], from the last comparison in the join condition.
 fn nearest_last(join: &logical::Join) -> Option<Vec<logical::SortKey>> {
     let parts = (join.bound == JoinBound::Nearest).then(|| join.on.conjuncts())?;
     let (operator, sides) = parts.last()?.compared()?;
@@ -313,7 +317,7 @@ impl Join {
         [self.kind.keeps_left(), self.kind.keeps_right()][side]
     }
 
-    /// The earliest and the latest time of a row's partners.
+    /// The inclusive time range of the rows that can match a row on `side` at `time`.
     #[inline]
     pub fn partner_times(&self, side: usize, time: i64) -> (i64, i64) {
         match (self.bound, side) {
@@ -336,7 +340,8 @@ impl Join {
         }
     }
 
-    /// False if the exact times of a left and a right row lie just outside the interval.
+    /// Checks a left and a right row against the interval at full timestamp precision. False if
+    /// their times lie just outside it.
     #[cold]
     pub fn has_within(&self, node: &Node, [left, right]: [(i64, &[u8]); 2]) -> bool {
         let Some([lower, upper]) = self.is_open else {
@@ -350,7 +355,7 @@ impl Join {
         (earliest, nanos + u32::from(lower)) <= right && right < (latest, nanos + u32::from(!upper))
     }
 
-    /// When a row without a partner is padded, and when a row is dropped.
+    /// The times at which an unmatched row is emitted with NULLs, and at which a row expires.
     #[inline]
     pub fn timers(&self, side: usize, time: i64) -> (i64, Option<i64>) {
         let (deadline, needed_to) = match self.bound {

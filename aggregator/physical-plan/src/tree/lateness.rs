@@ -1,5 +1,5 @@
-//! When a record is late. Merge decides that as it arrives, so that a late record counts once,
-//! is in no result, and reaches the late topic whole.
+//! The rules for when a record is late. Merge applies them when the record arrives, so that a late
+//! record is counted once, affects no result, and reaches the late topic whole.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,19 @@ use streamgauge_logical_plan::logical::JoinBound;
 
 use super::{Edge, Kind, Tree};
 
-/// When a record is late for the operators that go by its time.
+/// The condition under which a record is late for the operators that use its event time.
 #[derive(Clone, Debug)]
 pub enum Lateness {
-    /// When all its windows are closed.
+    /// Late once all of the record's windows are closed.
     Windows(WindowAssigner),
-    /// When the watermark is so many milliseconds past it.
+    /// Late once the watermark is this many milliseconds past the record's time.
     After(i64),
-    /// When it is late for one of these, each by a watermark with this delay.
+    /// Late if any of these conditions holds, each with the watermark delayed by the given ms.
     Any(Vec<(Lateness, i64)>),
 }
 
 impl Lateness {
-    /// The span that is over at `late_at`, if a record of this time is late.
+    /// If a record at `time` is late at the watermark `late_at`, returns its closed time span.
     pub fn closed_span(&self, time: i64, late_at: i64) -> Option<Window> {
         let span = match self {
             Lateness::Windows(windows) => windows.pane_at(time)?.last,
@@ -36,20 +36,20 @@ impl Lateness {
     }
 }
 
-/// The operators that go by the time of a scan's records.
+/// The operators between a scan and the root that use the event time of the scan's records.
 #[derive(Default)]
 struct Way {
-    /// The last of its interval joins, and the shortest grace period among them.
+    /// The last interval join on the path, and the shortest grace period of all such joins.
     joins: Option<(usize, i64)>,
-    /// The windows or the pattern at its end, with their delay.
+    /// The lateness of the windows or the pattern that ends the path, and that node's delay.
     end: Option<(Lateness, i64)>,
 }
 
 impl Tree {
-    /// Completes the lateness of the scans, which so far is that of their first operators.
+    /// Finalises each scan's lateness, which until this call reflects only its first operator.
     ///
-    /// A record is late if one of the interval joins that it takes part in may have dropped a
-    /// partner, or if its own windows behind them are closed.
+    /// A record is late if one of its interval joins may have dropped a matching row, or if its
+    /// windows downstream of those joins are closed.
     pub(super) fn settle_lateness(&mut self) {
         let ways = Vec::from_iter(self.scans.iter().map(|scan| self.way_from(scan.parent)));
         let mut graces = BTreeMap::new();
@@ -66,7 +66,7 @@ impl Tree {
                 let all = std::iter::once(of_joins).chain(way.end);
                 scan.lateness = Some(Lateness::Any(all.collect()));
             }
-            // Only the state of its group tells whether the session of a record is open.
+            // Leave session lateness to the operator: only a group's state shows if one is open.
             let is_by_session = |it: &mut _| matches!(it, Lateness::Windows(it) if it.is_session());
             scan.lateness.take_if(is_by_session);
         }
@@ -101,7 +101,7 @@ impl Tree {
         way
     }
 
-    /// True if an operator, and no scan, decides whether a record is late for its session.
+    /// True if lateness is decided by a session operator instead of at the scan.
     pub fn defers_lateness(&self) -> bool {
         let has_sessions = self.nodes.iter().any(|node| match &node.kind {
             Kind::Aggregate(it) => it.windows.as_ref().is_some_and(WindowAssigner::is_session),

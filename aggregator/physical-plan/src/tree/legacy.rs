@@ -1,5 +1,5 @@
-//! Debezium's events as the legacy planner reads them, which `tree/changes.rs` has
-//! replaced: each is an upsert under the bytes of its key.
+//! The legacy planner's reader of Debezium events, superseded by `tree/changes.rs`. Each event is
+//! an upsert under the bytes of its key.
 
 use streamgauge_formats::decode::change::NO_EVENT;
 use streamgauge_formats::decode::rows::Unread;
@@ -17,7 +17,7 @@ impl Reader<'_> {
         record: &RecordRef<'_>,
         out: &mut Vec<u8>,
     ) -> Result<i64, Unread> {
-        // A tombstone follows each delete event, for the sake of compaction.
+        // Skip the tombstone that follows each delete event: it exists only for compaction.
         let json = envelope.to_json(record.value.ok_or(DecodeError::NoData)?)?;
         let payload = member(&json, "payload").filter(|_| member(&json, "op").is_none());
         let event = payload.unwrap_or(&json);
@@ -60,7 +60,7 @@ impl Reader<'_> {
     }
 }
 
-/// `None` if the member is missing or null.
+/// The JSON text of an object's member; `None` if it is missing or null.
 fn member<'j>(object: &'j str, name: &str) -> Option<&'j str> {
     text_at(object, &[PathStep::Field(name.to_owned())]).filter(|text| *text != "null")
 }

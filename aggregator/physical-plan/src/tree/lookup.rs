@@ -1,8 +1,8 @@
 //! Compiles the right side of a temporal join: a table with the versions of each key.
 //!
-//! A changelog of inserts and retractions has only the order in which versions arrive. So where
-//! the rows are versions already, the join takes them as they are, and applies the filters and
-//! projections of a view to each of them. Their order then does not matter.
+//! A changelog of inserts and retractions orders versions only by arrival. So where the rows are
+//! already versions, the join consumes them directly and applies the view's filters and projections
+//! to each one. Their arrival order then does not matter.
 
 use std::sync::Arc;
 
@@ -27,11 +27,11 @@ pub struct Lookup {
     pub origin: Origin,
     /// True if the join's key is the key of the table's records, and nothing else.
     pub is_by_key: bool,
-    /// How far behind the watermark left rows are expected.
+    /// How far left rows are expected to lag behind the watermark.
     pub kept_ms: i64,
-    /// Set if the first sort key of [`Origin::Latest`] is a time only where this can read it.
+    /// If set, the first sort key of [`Origin::Latest`] counts as a time only if this parses it.
     pub optional_time: Option<TimeReading>,
-    /// Set if the join has no key, and finds the rows by their ranges instead.
+    /// Set if the join has no equality key, and looks up rows by range containment instead.
     pub range: Option<Containment>,
 }
 
@@ -40,7 +40,7 @@ pub struct Lookup {
 pub enum Origin {
     /// The records of changelog topics. Each of their scans has a [`View`].
     Records,
-    /// The rows of which a rank would keep one for each key, with their number of columns.
+    /// The input rows of a rank that keeps one row per key, with their column count.
     Latest(Arc<Rank>, usize, View),
     /// The inserts and retractions of any other relation.
     Changes,
@@ -50,7 +50,7 @@ pub enum Origin {
 #[derive(Debug, Default)]
 pub struct View(pub Vec<(Arc<Calc>, usize)>);
 
-/// The [`Origin`] that a relation allows.
+/// The kind of [`Origin`] that a table's relation supports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
     Records,
@@ -67,7 +67,7 @@ pub(super) struct Access {
     pub range: Option<Containment>,
 }
 
-/// The time of a lookup's stream, and the name by which its field may be qualified.
+/// The time source of a lookup's stream, and the alias that may qualify its time field.
 #[derive(Clone)]
 pub(super) struct StreamTime(TimeSource, String);
 
@@ -97,7 +97,7 @@ impl Shape {
     }
 }
 
-/// True if a rank keeps one row of each key, by a column that gives the rows their times.
+/// True if a rank keeps one row per key, ordered by the input's event time column.
 fn keeps_latest(rank: &logical::Rank, input: &Relation) -> bool {
     let has_times = |scan: &logical::Scan| matches!(scan.time, Some(ScanTime::Event(_)));
     let is_time = |key: &logical::SortKey| {
@@ -112,8 +112,8 @@ fn keeps_latest(rank: &logical::Rank, input: &Relation) -> bool {
 }
 
 impl super::Tree {
-    /// A topic whose rows a join by a time field looks up by their record timestamps, because a
-    /// view has ranked or aggregated them.
+    /// Finds a topic that a temporal join looks up by record timestamp although the stream uses a
+    /// time field, because a view has ranked or aggregated the topic's rows.
     pub(crate) fn table_without_versions(&self) -> Option<&str> {
         let takes_changes = |edge: super::Edge| {
             matches!(&self.nodes[edge.node].kind, Kind::Join(join)
@@ -131,8 +131,8 @@ impl super::Tree {
 }
 
 impl StreamTime {
-    /// The time of a table that may have the stream's time field, and
-    /// [`crate::events::Input::lacks_time`].
+    /// Returns a table's event time, and [`crate::events::Input::lacks_time`]. It uses the stream's
+    /// time field if the table's records can have it, and otherwise the record timestamp.
     pub fn of_table(&self, source: &Source, projection: &mut Projection) -> (EventTime, bool) {
         let (StreamTime(time, name), mut timed) = (self, projection.clone());
         let inputs = timed.naming.inputs.iter_mut();
@@ -149,8 +149,8 @@ impl StreamTime {
 }
 
 impl Compiler<'_> {
-    /// Compiles the right side of a temporal join, and also returns its nodes and scans that lead
-    /// to the join.
+    /// Compiles the right side of a temporal join. Returns the lookup, and the nodes and scans that
+    /// feed the join.
     pub(super) fn table(
         &mut self,
         join: &Relation,
@@ -205,7 +205,7 @@ impl Compiler<'_> {
         (lookup, rows)
     }
 
-    /// Refuses a view that chooses rows by the time of the lookup, but has no such versions.
+    /// Rejects a view that selects rows by the lookup's time field, but is not versioned by it.
     pub(super) fn check_versions(&mut self, relation: &Relation, join: &logical::Join) {
         let table = &relation.inputs[1];
         if join.bound != JoinBound::AsOfEventTime
@@ -270,8 +270,9 @@ impl Compiler<'_> {
         }
     }
 
-    /// Moves the nodes of a table that was just compiled into its join, as far as its shape allows.
-    /// `first` has the numbers of its first scan and its first node. Also returns what is left.
+    /// Moves the nodes of the table just compiled into its join, as far as `shape` allows. `first`
+    /// holds the indexes of the table's first scan and node. Returns the origin of the versions,
+    /// and the scans and nodes that still feed the join.
     fn take_table(
         &mut self,
         shape: Shape,
@@ -324,7 +325,7 @@ impl Compiler<'_> {
 }
 
 impl View {
-    /// The filters and projections on the way from a node to the last one.
+    /// Collects the filters and projections on the path from node `first` to the last node.
     fn above(nodes: &[Node], first: usize) -> View {
         let way = std::iter::successors(nodes.get(first), |node| nodes.get(node.parent?.node));
         let steps = way.filter_map(|node| match &node.kind {

@@ -8,8 +8,8 @@
 //! A row between two operators is an insert or a retraction, and has only the columns that the
 //! operators above it use. Each operator has its own slots for them.
 //!
-//! **Delay.** An interval join can emit a row long after the row's time. The operators above it go
-//! by a watermark that is held back by that long.
+//! **Delay.** An interval join can emit a row long after the row's time. The operators above it use
+//! a watermark that is held back by that delay.
 
 mod broadcast;
 mod changes;
@@ -69,40 +69,40 @@ pub(crate) use shuffle::Shuffle;
 pub use stages::{Local, Peers, Reorder, Route, Sorting, Stages, column_at, hash_bytes};
 pub use unnest::Elements;
 
-/// How many windows may hold the same row if it is copied into each.
+/// The maximum number of overlapping windows if a row is copied into each of its windows.
 pub const OVERLAP_MAX: i64 = 1_000;
 
 #[derive(Debug)]
 pub struct Tree {
     pub inputs: Vec<Input>,
-    /// The plan that it was compiled from, with the types of its columns.
+    /// The logical plan that the tree was compiled from, with its column types.
     pub logical: Option<Arc<LogicalPlan>>,
-    /// One for each input.
+    /// One scan for each of `inputs`.
     pub scans: Vec<Scan>,
-    /// Each after its inputs. A node's position names its state in snapshots.
+    /// The operators, each after its inputs. A node's index identifies its state in snapshots.
     pub nodes: Vec<Node>,
     /// See [`crate::plan::Plan::is_copartitioned`].
     pub(crate) shuffle: Option<Shuffle>,
-    /// The nodes that take tagged partials, by their tags.
+    /// The indexes of the nodes that consume tagged partials, indexed by tag.
     pub tagged: Vec<usize>,
-    /// The streams whose lookups combine can do.
+    /// The streams whose lookup joins can run in combine.
     pub broadcasts: Vec<Broadcast>,
-    /// True if it reads one topic, once, and no pattern can add another.
+    /// True if the query scans a single topic once, and no topic pattern can add another.
     pub(crate) has_one_topic: bool,
-    /// True if results replace each other by their keys.
+    /// True if the results are upserts: each replaces the previous one with its key.
     pub updates: bool,
     /// See [`LogicalPlan::has_row_ids`].
     pub has_row_ids: bool,
-    /// Set if retention deletes old results. A valid row is then written once in each period of
-    /// this length in which its key has a record, even if it has not changed.
+    /// Set if retention deletes old results. A current row is then rewritten, even if unchanged,
+    /// once in each period of this length in which its key receives a record.
     pub rewrite_ms: Option<i64>,
-    /// True if an input has `bad_values: null`. That then holds for all expressions.
+    /// True if any input has `bad_values: null`, which then applies to all expressions.
     pub nulls_bad_values: bool,
-    /// The columns of the results, unless they have those of a topic or an aggregation.
+    /// The result columns. Empty if the results have the columns of a topic or an aggregation.
     pub columns: Vec<(String, ColumnType)>,
     /// See [`streamgauge_logical_plan::declaration::Declaration::has_legacy_planner`].
     pub has_legacy_planner: bool,
-    /// True if the declaration's fields hold the query. See `results.rs` for its results.
+    /// True if the query fits the declaration's fields. `results.rs` lists how its results differ.
     pub is_flat: bool,
     /// Set if the scans compute the results themselves, so that merge only writes them.
     pub selection: Option<Selection>,
@@ -110,19 +110,19 @@ pub struct Tree {
     pub join_windows: Option<WindowAssigner>,
     /// The canonical text of a flat query's `select` and `key`.
     pub(crate) selection_lines: Vec<String>,
-    /// For the warnings about fields that no element has.
+    /// The UNNESTs of record fields, used to warn about fields that no element has.
     pub unnested: Vec<Unnested>,
     pub losers: Losers,
 }
 
-/// The treatment of a window's rows that cannot rank in the top-N above it. No result depends on
-/// it; see `stream/operators/pruning`.
+/// What happens to a window's rows that cannot reach the top-N above it. This does not affect the
+/// results; see `stream/operators/pruning`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Losers {
-    /// With the legacy planner, any row may become a dead letter on its way to the rank.
+    /// All rows go to the rank. With the legacy planner, any may become a dead letter on the way.
     Ranked,
     DroppedIfFinal,
-    /// The same, and kept in blocks if not final. This state needs `metadata.version` 33.
+    /// Dropped if the window is final, and otherwise stored in blocks. Needs `metadata.version` 33.
     SetAside,
 }
 
@@ -131,7 +131,7 @@ pub enum Losers {
 pub struct Unnested {
     pub list: RecordField,
     pub alias: String,
-    /// The names after the alias.
+    /// The column names that follow the alias.
     pub columns: Vec<String>,
     /// The paths that are read in each element.
     pub read: Vec<String>,
@@ -140,22 +140,22 @@ pub struct Unnested {
 #[derive(Debug)]
 pub struct Node {
     pub kind: Kind,
-    /// `None` for the root.
+    /// The input that consumes this node's rows; `None` for the root.
     pub parent: Option<Edge>,
     /// For each side: the slot of each column of its rows.
     pub slots: [Vec<usize>; 2],
     /// The position of the event time among the columns of each side; see `exact_time.rs`.
     pub time_columns: [Option<usize>; 2],
-    /// By slot, for dead letters. Empty for columns that have no name.
+    /// The column name of each slot, for dead letters. Empty for an unnamed column.
     pub names: Vec<String>,
-    /// The delay of its inputs.
+    /// How far the node's watermark is held back for the delay of its inputs.
     pub delay_ms: i64,
-    /// The aggregates in its state.
+    /// The aggregate functions in the node's state.
     pub functions: Vec<AggregateFunction>,
-    /// Where warnings about it point. `None` for the nodes at the root.
+    /// The source text that warnings about the node point to. `None` for the nodes at the root.
     pub place: Option<Text>,
-    /// True above an aggregation. A value that cannot be computed is NULL there, as it is in the
-    /// aggregation's own columns.
+    /// True if the node is above an aggregation. A value that cannot be computed is then NULL, as
+    /// in the aggregation's own columns.
     pub is_over_results: bool,
     /// See [`streamgauge_logical_plan::logical::Relation::is_revised`].
     pub is_revised: bool,
@@ -181,17 +181,17 @@ pub enum Kind {
     Rank(Arc<Rank>),
     FirstSeen(Arc<FirstSeen>),
     Sort(Arc<Vec<SortKey>>),
-    /// Retracts each row so long after its time.
+    /// Retracts each row `length_ms` after its event time.
     TemporalFilter {
         length_ms: i64,
     },
-    /// Passes the rows of a join's two sides on to it, in the order of their times.
+    /// Merges the rows of a join's two inputs in event time order, and passes them to the join.
     Interleave,
     Over(Arc<Over>),
     Fill(Arc<Fill>),
     Join(Arc<Join>),
     Match(Arc<Match>),
-    /// Its rows are the value and the key of a result.
+    /// Writes the results. Each input row holds a result's value and key.
     Sink {
         updates: bool,
     },
@@ -202,30 +202,31 @@ pub enum Kind {
 pub struct Calc {
     pub filter: Conditions,
     pub outputs: Vec<Output>,
-    /// The slots whose latest time becomes that of the row. Empty if the row keeps its time.
+    /// The slots whose latest time becomes the row's event time. If empty, that is unchanged.
     pub time: Vec<usize>,
 }
 
-/// Adds a column for each of `names`, or one for the element, and then the element's position.
+/// An UNNEST. It adds a column for each of `names`, or one for the whole element, and then one for
+/// the element's position.
 #[derive(Debug)]
 pub struct Unnest {
     pub elements: Elements,
     pub names: Vec<String>,
     pub is_outer: bool,
-    /// The number of columns that are passed on.
+    /// The number of input columns that are copied to the output.
     pub kept: usize,
 }
 
-/// Adds the start, the end and the time of a window.
+/// Assigns rows to windows, and adds the window's start, end and time as columns.
 #[derive(Debug)]
 pub struct Windows {
     pub assigner: WindowAssigner,
-    /// True if an operator above ends its state with each window.
+    /// True if closed windows are skipped, because an operator above has dropped their state.
     pub skips_closed: bool,
 }
 
-/// Unless it is the root, its rows are the start, the end and the time of the window, the groups,
-/// the columns, and the key.
+/// An aggregation. Unless it is the root, its output rows hold the window's start, end and time,
+/// the grouping values, the result columns, and the key.
 #[derive(Clone, Debug)]
 pub struct Aggregate {
     pub aggregation: Aggregation,
@@ -236,12 +237,12 @@ pub struct Aggregate {
     /// True if it reads a column that has no [name](Node::names), such as a record's offset.
     pub reads_metadata: bool,
     pub is_root: bool,
-    /// The keys of the groups that have a row even without input.
+    /// The encoded keys of the groups that emit a row even without input.
     pub totals: Vec<Vec<u8>>,
     pub time_to_live_ms: Option<i64>,
 }
 
-/// Adds the rank.
+/// A top-N or a deduplication. It adds the rank as a column.
 #[derive(Clone, Debug)]
 pub struct Rank {
     pub partition_by: Vec<Output>,
@@ -250,9 +251,9 @@ pub struct Rank {
     pub limit: usize,
     pub firing: Firing,
     pub takes_retractions: bool,
-    /// False if nothing reads the rank, so that a row need not be revised when it moves.
+    /// False if nothing reads the rank, so that a row need not be revised when its rank changes.
     pub shows_rank: bool,
-    /// True if the order is the reverse of the records' own, so that the later row wins a tie.
+    /// True if the later row wins a tie, as when sorting by descending event or arrival time.
     pub prefers_later: bool,
     /// True if the first sort key is the processing time, and the rows are never retracted.
     pub is_by_arrival: bool,
@@ -264,16 +265,16 @@ pub struct Rank {
 #[derive(Clone, Debug)]
 pub struct SortKey {
     pub value: Output,
-    /// The same value with its type, for warnings. `None` after an error.
+    /// `value` as a typed expression, for warnings. `None` if it failed to compile.
     pub expression: Option<Expression>,
     pub is_descending: bool,
     pub nulls_first: bool,
-    /// True if a time is ordered by all its digits, and `infinity` is one unless it is a STRING.
-    /// Not so with the legacy planner.
+    /// True if times are compared at full precision, and `infinity` counts as a time unless its
+    /// type is STRING. False with the legacy planner.
     pub is_exact: bool,
-    /// True if an epoch number is taken for a time, so that the later row wins a tie.
+    /// True if an epoch number counts as a time, so that the later row wins a tie.
     pub may_be_epoch: bool,
-    /// True if a text that spells a number is sorted as that number.
+    /// True if a numeric string is sorted as a number.
     pub orders_numbers: bool,
 }
 
@@ -285,7 +286,7 @@ pub struct FirstSeen {
 }
 
 impl FirstSeen {
-    /// True if the row with this encoded key is no duplicate of any other.
+    /// True if `passes_nulls` is set and the encoded key has a NULL, so the row is no duplicate.
     #[inline]
     pub fn lacks_key(&self, mut key: &[u8]) -> bool {
         while let Some(length) = Value::encoded_length(key).filter(|_| self.passes_nulls) {
@@ -298,7 +299,7 @@ impl FirstSeen {
     }
 }
 
-/// Its rows have the columns of the left side, and then those of the right one.
+/// A join. Its output rows have the left side's columns, followed by the right side's.
 #[derive(Debug)]
 pub struct Join {
     pub kind: JoinKind,
@@ -309,19 +310,19 @@ pub struct Join {
     /// right row last.
     pub nearest: Vec<SortKey>,
     pub time_of: Option<usize>,
-    /// True if an interval with exact times excludes its lower end, and its upper end.
+    /// For an interval with exact times: whether its lower and its upper bound are exclusive.
     pub is_open: Option<[bool; 2]>,
-    /// True if the join may take back a row that it has emitted without a partner.
+    /// True if the join may retract a row that it has emitted unmatched.
     pub updates: bool,
-    /// True if the rows of a report come in the order of their times.
+    /// True if the input rows of each report arrive in event time order.
     pub is_interleaved: bool,
     /// Set for a temporal join, unless it has the legacy planner's state.
     pub lookup: Option<Lookup>,
     /// The slot of the right row's key in its table, if a temporal join needs it.
     pub right_key_slot: Option<usize>,
-    /// True for a table whose versions may have only the timestamps of their records.
+    /// True if the table's versions may use their record timestamps in place of a time field.
     pub has_substitute_times: bool,
-    /// How long after its last partner was due a row is kept; `None` for ever.
+    /// How long a row is kept after the time of its last possible match; `None` means for ever.
     pub kept_ms: Option<i64>,
 }
 
@@ -331,10 +332,10 @@ pub struct Match {
     pub pattern: Arc<Pattern>,
     /// The pattern's canonical text.
     pub lines: Vec<String>,
-    /// The parts of a match that become the columns of its row. They follow its key and, if the
-    /// node is revised, the text that names its first event.
+    /// The paths in a match that become output columns. These follow the match's key and, if the
+    /// node is revised, the text that identifies the match's first event.
     pub paths: Vec<Vec<PathStep>>,
-    /// True if a row has the time of `MATCH_ROWTIME()`, and not that at which it became final.
+    /// True if a row's time is `MATCH_ROWTIME()`, not the time at which the match became final.
     pub has_last_event_time: bool,
 }
 
@@ -348,20 +349,21 @@ impl Kind {
 }
 
 impl Rank {
-    /// True for a first-row deduplication without a TTL, which need not see the rows that lose.
+    /// True for a first-row deduplication without a TTL, whose losing rows can be dropped early.
     pub fn keeps_first_for_ever(&self) -> bool {
         let is_ascending = self.order_by.first().is_some_and(|it| !it.is_descending);
         self.limit == 1 && is_ascending && !self.takes_retractions && self.time_to_live_ms.is_none()
     }
 
-    /// True if it only gives a declared key to the rows of unbounded state below it.
+    /// True if the rank only re-keys the rows of unbounded state below it by a declared key.
     pub fn materializes_upserts(&self) -> bool {
         self.order_by.is_empty() && self.prefers_later
     }
 }
 
 impl Tree {
-    /// False for a plain window or table, of which combine knows when results are due.
+    /// True unless the tree is a lone aggregate (a plain window or table), for which combine can
+    /// determine when results are due.
     pub fn takes_events(&self) -> bool {
         !self.is_lone_aggregate()
     }
@@ -373,7 +375,7 @@ impl Tree {
             .is_some_and(|scan| scan.waits)
     }
 
-    /// How long after the watermark has passed a time the job may still write results of that time.
+    /// How long after the watermark passes a time the job may still write results for that time.
     pub fn result_delay_ms(&self) -> i64 {
         self.nodes.last().map_or(0, |root| root.delay_ms)
     }
@@ -384,7 +386,8 @@ impl Tree {
         self.down_to_aggregation(self.nodes.len().checked_sub(1))
     }
 
-    /// The same from any node. Empty if the node does not take the results of one aggregation.
+    /// The nodes from `next` down to an aggregation, with only projections and filters between.
+    /// Empty if `next` does not consume the results of exactly one aggregation.
     pub fn down_to_aggregation(&self, mut next: Option<usize>) -> Vec<usize> {
         let mut nodes = Vec::new();
         while let Some(at) = next {
@@ -405,7 +408,7 @@ impl Tree {
         Vec::new()
     }
 
-    /// The aggregation whose upserts a node `Latest` takes, if that has windows made of panes.
+    /// The aggregation that feeds the `Latest` node `at`, if its windows are made of panes.
     pub fn windows_below(&self, at: usize) -> Option<&Arc<Aggregate>> {
         let below = &self.nodes[at.checked_sub(1)?];
         let (Kind::Aggregate(it), Kind::Latest { .. }) = (&below.kind, &self.nodes[at].kind) else {
@@ -429,7 +432,7 @@ impl Tree {
         self.nodes.iter().all(|node| node.kind.is_stateless())
     }
 
-    /// How far behind the watermark the interval joins still take a record.
+    /// How far a record may lag behind the watermark and still be accepted by the interval joins.
     pub fn grace_ms(&self) -> i64 {
         let graces = self.nodes.iter().filter_map(|node| match &node.kind {
             Kind::Join(join) => join.bound.grace_ms(),
@@ -438,8 +441,8 @@ impl Tree {
         graces.fold(0, i64::saturating_add)
     }
 
-    /// How far the time of a result can lie from that of the record which completes it, as far as
-    /// windows and intervals bound that.
+    /// The maximum distance between the time of a result and that of the record which completes it,
+    /// counting only windows and intervals.
     pub fn reach_ms(&self) -> i64 {
         let reaches = self.nodes.iter().map(|node| match &node.kind {
             Kind::Windows(windows) if !self.is_flat => windows.assigner.reach_ms(),

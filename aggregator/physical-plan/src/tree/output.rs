@@ -18,25 +18,25 @@ pub enum Output {
     Column(usize),
     /// A column that the operator below has added. See [`Output::place_added`].
     Added(usize),
-    /// With the name that an error gives.
+    /// An expression, with the name to use in its error messages.
     Expression(String, Expression),
     Constant(Value<'static>),
     /// A member or an element of an object or an array.
     Part(Box<Output>, Vec<PathStep>),
-    /// The members of the objects in `rest`, and then the named ones, which replace those.
+    /// An object with the members of the objects in `rest`, then `members`, which override them.
     Object {
         rest: Vec<Output>,
         members: Vec<(String, Output)>,
     },
-    /// A named member that only hides the one in `rest`.
+    /// A placeholder in `members` that omits the member of the same name in `rest`.
     Omitted,
-    /// An object of expressions, in which fields keep their spelling.
+    /// An object of expressions, in which fields keep their original JSON text.
     Record(Vec<(String, Expression)>),
-    /// The first of these columns that can be the key of a record.
+    /// The first of these columns that holds a string or bytes, and so can be a record key.
     FirstKey(Vec<usize>),
     /// The latest of the times in these columns.
     Latest(Vec<usize>),
-    /// A value as a timestamp, read as a time field is.
+    /// A value converted to a timestamp by the rules for time fields.
     Instant(Box<Output>),
     /// The event time, in milliseconds.
     Time,
@@ -69,7 +69,7 @@ impl Output {
         }
     }
 
-    /// Gives the added columns their slots, which follow all others.
+    /// Resolves `Added` columns to slots. They start at `first`, after all other slots.
     pub fn place_added(&mut self, first: usize) {
         match self {
             Output::Added(at) => *self = Output::Column(first + *at),
@@ -84,7 +84,7 @@ impl Output {
         }
     }
 
-    /// Appends the value as a column of a row. `text` is memory for objects.
+    /// Appends the value to `out` as a column of a row. `text` is a scratch buffer for objects.
     pub fn write(
         &self,
         row: &Loaded<'_>,
@@ -104,7 +104,7 @@ impl Output {
         Ok(())
     }
 
-    /// The value of a column, without a copy; `None` if there is more to do.
+    /// Borrows the value of a plain column; `None` if the output has to be evaluated.
     #[inline]
     fn in_place<'r>(&self, row: &'r Loaded<'_>) -> Option<&'r Value<'r>> {
         let Output::Column(slot) = self else {
@@ -116,7 +116,7 @@ impl Output {
         }
     }
 
-    /// An error says why the row is unreadable.
+    /// Evaluates the output for a row. The error is the reason why the row is unreadable.
     pub fn value<'r>(
         &'r self,
         row: &'r Loaded<'_>,
@@ -199,7 +199,7 @@ impl Output {
                 if members.iter().any(|(name, _)| *name == unescaped(written)) {
                     continue;
                 }
-                // As in Flink, a name that an earlier topic of a join has too gets a number.
+                // As in Flink, number a name that an earlier topic of the join also has.
                 let earlier = taken.iter().filter(|name| **name == written).count();
                 let number = earlier.checked_sub(1).map(|number| number.to_string());
                 taken.extend((objects.len() > 1).then_some(written));

@@ -12,7 +12,7 @@ use streamgauge_logical_plan::logical::{
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
 use super::{Kind, Output, SortKey};
 
-/// Adds a column for each call.
+/// The OVER operator, which adds a column for each call.
 #[derive(Debug)]
 pub struct Over {
     pub partition_by: Vec<Output>,
@@ -22,13 +22,13 @@ pub struct Over {
     pub firing: Option<Firing>,
     pub calls: Vec<OverCall>,
     pub time_to_live_ms: Option<i64>,
-    /// True if the input is sorted by event time. Otherwise a stream goes by arrival.
+    /// True if the input is sorted by event time. Otherwise a stream is in arrival order.
     pub has_sorted_input: bool,
-    /// Set if it revises rows of windows, and can forget them once the floor has passed.
+    /// Set if the operator revises window rows, and can drop them once the floor has passed.
     pub reach: Option<Reach>,
 }
 
-/// The earlier rows that a row's results depend on: those within a time, and so many in any case.
+/// The earlier rows that a row's results depend on: all within `ms`, and at least `rows` rows.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reach {
     pub ms: i64,
@@ -36,7 +36,7 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// `None` if a call may need any earlier row.
+    /// The combined reach of the calls; `None` if any of them may need every earlier row.
     fn of(calls: &[OverCall]) -> Option<Reach> {
         calls.iter().try_fold(Reach::default(), |reach, call| {
             let (ms, rows) = match call {
@@ -94,7 +94,7 @@ pub enum OverCall {
 }
 
 impl Over {
-    /// How long a partition is kept after its last row; `None` for ever.
+    /// How long a partition's state is kept after its last row; `None` means for ever.
     pub fn kept_ms(&self) -> Option<i64> {
         let ranges = self.calls.iter().map(|call| match call {
             OverCall::Aggregate { frame, .. } => frame.trailing().filter(|it| it.is_range)?.from,
@@ -107,7 +107,7 @@ impl Over {
         (longest.or(self.time_to_live_ms)).filter(|_| is_on_stream)
     }
 
-    /// The number of later rows for which a row of a stream waits.
+    /// The number of following rows that a row of a stream must wait for, because of `LEAD`.
     #[inline]
     pub fn successors(&self) -> usize {
         let offsets = self.calls.iter().map(|call| match call {
@@ -139,7 +139,7 @@ impl Compiler<'_> {
         let outputs = outputs.collect();
         let calls = over.calls.iter();
         let calls = Vec::from_iter(calls.map(|(_, call)| self.over_call(&mut slots, call)));
-        // Updating input removes its rows by retracting them. Others end with their window.
+        // No TTL for updating input, which retracts its rows, or for rows that end with a window.
         let expires = (over.firing).is_none_or(|it| it == Firing::Continuous && !input.updates());
         let time_to_live_ms = self.time_to_live_ms().filter(|_| expires);
         let compiled = Over {

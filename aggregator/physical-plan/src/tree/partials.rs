@@ -1,8 +1,8 @@
 //! Pre-aggregation. The scans right below an aggregate send partials instead of rows, as long as
 //! their records are never retracted.
 //!
-//! A tree that is nothing but such an aggregate is a *lone aggregate*: a plain window or table. In
-//! any other tree, the accumulators of a partial follow a byte, the *tag*, that names its
+//! A tree that consists only of such an aggregate is a *lone aggregate*: a plain window or table.
+//! In any other tree, a partial's accumulators follow a byte, the *tag*, that identifies its
 //! aggregate.
 
 use streamgauge_aggregates::window::WindowAssigner;
@@ -15,7 +15,7 @@ use super::{Aggregate, Kind, Tree};
 use crate::events::split_source;
 use crate::plan::Aggregation;
 
-/// The aggregate that a scan is asked to pre-aggregate.
+/// A request that a scan pre-aggregate its records for an aggregate.
 #[derive(Clone)]
 pub(super) struct Request {
     declared: logical::Aggregate,
@@ -33,7 +33,8 @@ pub struct Partials {
 }
 
 impl Tree {
-    /// See the top of this file. It runs in each internal partition, on a share of the groups.
+    /// True if the tree is a single pre-aggregated aggregate. It then runs in every internal
+    /// partition, each with a share of the groups.
     #[inline]
     pub fn is_lone_aggregate(&self) -> bool {
         self.lone_aggregate().is_some()
@@ -52,7 +53,7 @@ impl Tree {
         }
     }
 
-    /// The aggregate of a source partition, unless that is a lone one.
+    /// The aggregate that a source partition's scan pre-aggregates; `None` for a lone aggregate.
     #[inline]
     pub fn tagged_partials(&self, source: i32) -> Option<&Partials> {
         let partials = self.scans.get(split_source(source).0)?.partials.as_ref();
@@ -61,7 +62,8 @@ impl Tree {
 }
 
 impl Compiler<'_> {
-    /// `None` if the aggregate needs the rows of its input.
+    /// Builds the pre-aggregation request for the scan below an aggregate. `None` if the aggregate
+    /// needs the individual rows.
     pub(super) fn request_partials(
         &mut self,
         input: &Relation,
@@ -77,7 +79,7 @@ impl Compiler<'_> {
             return None;
         };
         let forgets = windows.is_none() && self.declaration.forget_after_ms.is_some();
-        // A total that has got a TTL in place needs partials to reach its partitions.
+        // A total whose TTL was added in place still needs partials to reach its partitions.
         let is_changed_total = is_root && forgets && self.declaration.bindings.changed;
         if self.tree.has_legacy_planner && !self.tree.is_flat && !is_changed_total
             || scan.changelog != ChangelogMode::Append
@@ -87,7 +89,7 @@ impl Compiler<'_> {
             return None;
         }
         let is_lone = is_root && !forgets && !scan.has_several_topics();
-        // Only events have the fields of a key, and `_time`. To a lone aggregate that is a field.
+        // Only events carry key fields and `_time`. A lone aggregate reads `_time` as a field.
         let has_key_fields = self.has_key_fields(scan);
         let needs_event = |(_, origin): &(usize, Origin)| match origin {
             Origin::EventTime => !is_lone,
@@ -99,7 +101,7 @@ impl Compiler<'_> {
             _ => false,
         };
         let mut slots = self.slots_over(input);
-        // Only the columns are wanted here. The scan compiles these expressions for the plan.
+        // Compile only to find the columns that are read. The scan compiles them for the plan.
         slots.0.naming.is_for_types = true;
         Aggregation::compile(self.declaration, declared, &mut slots.0, &mut Vec::new());
         drop(condition.map(|it| it.compile(&mut slots.0)));

@@ -50,7 +50,7 @@ impl Compiler<'_> {
         let selection = self.selection(plan, project, &mut slots);
         let known = self.diagnostics.clone();
         let rows = self.scan(below, scan, None, &slots.wanted(), Need::default());
-        // A computed column that is selected, and is the event time, has its error once.
+        // Report an error only once for a selected computed column that is also the event time.
         let is_new = |it: &Diagnostic| known.iter().all(|old| !old.reason.ends_with(&it.reason));
         self.diagnostics
             .retain(|it| it.field != "time.field" || is_new(it));
@@ -88,7 +88,7 @@ impl Compiler<'_> {
         selection
     }
 
-    /// The sink of a flat query with joins.
+    /// Adds the sink of a flat query with joins.
     fn joined_records(&mut self, input: &Relation, selection: Selection, mut slots: Slots) {
         let key = match selection.key.is_empty() {
             true => Output::FirstKey(selection.record_keys),
@@ -102,21 +102,21 @@ impl Compiler<'_> {
         let rows = self.relation(input, &slots.wanted(), Need::ordered());
         let mut rows = self.add_over_join(Kind::Calc(Arc::new(calc)), slots.names(), rows);
         if self.tree.join_windows.is_some() {
-            // Like those of other joins, the records are written in the order of their times.
+            // Sort the results, so that they are written in event time order, as for other joins.
             rows = self.add(Kind::Sort(Arc::default()), vec![String::new(); 2], rows);
             self.release_undelayed(&rows);
         }
         let mut joins = self.declaration.join.iter();
         if joins.any(|join| join.within == Within::SameWindow && join.kind != JoinKind::Inner) {
-            // A record is known to be alone only at the end of its window.
+            // Delay by a window: an outer join emits an unmatched record only at the window's end.
             rows.delay_ms = rows.delay_ms.saturating_add(self.join_window_ms());
         }
         self.add(Kind::Sink { updates: false }, vec![String::new(); 2], rows);
     }
 
-    /// Adds an operator that reads its rows by their slots. It takes the place of a projection that
-    /// only arranges the columns of a join, which saves a copy of each row and lets a dead letter
-    /// show all columns.
+    /// Adds an operator that reads its rows by slot. It replaces a projection below it that only
+    /// rearranges a join's columns, which saves a copy of each row and lets a dead letter show all
+    /// columns.
     pub fn add_over_join(&mut self, kind: Kind, mut names: Vec<String>, rows: Stream) -> Stream {
         let last = self.tree.nodes.len().wrapping_sub(1);
         let is_replaceable = rows.nodes == [last] && rows.scans.is_empty();
@@ -185,7 +185,7 @@ impl Compiler<'_> {
         };
         let rows = self.relation(input, &slots.wanted(), Need::ordered());
         let mut rows = self.calc(rows, &slots, 0, vec![value, key]);
-        // Rows that end with a window or a TTL are never retracted, so they would pile up.
+        // Not with a window or a TTL: expired rows are never retracted, so they would accumulate.
         let keeps_rows =
             self.tree.has_unbounded_state() && self.declaration.forget_after_ms.is_none();
         if updates && !plan.key.is_empty() && keeps_rows && !plan.has_revised_rows {
@@ -206,8 +206,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// Like [`Compiler::relation`]. The rows of a join with `same window` get the time of their
-    /// latest record in place of their window's.
+    /// Like [`Compiler::relation`], but the rows of a `same window` join get the time of their
+    /// latest record instead of the window's time.
     pub fn at_record_time(&mut self, input: &Relation, wanted: &[Wanted], need: Need) -> Stream {
         if self.tree.join_windows.is_none() {
             return self.relation(input, wanted, need);
@@ -218,8 +218,8 @@ impl Compiler<'_> {
         self.add(Kind::Calc(Arc::new(calc)), slots.names(), rows)
     }
 
-    /// A lookup beside joins with `same window`. It goes by [`Compiler::at_record_time`], and its
-    /// rows then get the time of their window back.
+    /// Compiles a lookup in a query with `same window` joins. The lookup uses the times from
+    /// [`Compiler::at_record_time`], and its output rows get the window's time back.
     pub fn look_up_in_window(
         &mut self,
         relation: &Relation,
@@ -230,7 +230,7 @@ impl Compiler<'_> {
         let (mut slots, mut calc) = self.copying(relation, wanted);
         calc.time = vec![slots.slot((0, Origin::named(JOIN_WINDOW_COLUMNS[2])))];
         let rows = self.join(relation, join, &slots.wanted(), need);
-        // The table keeps its versions for the records that an outer join passes on late.
+        // Delay the lookup, so that it keeps versions for records that an outer join emits late.
         let kept_ms = self.join_window_ms();
         let mut nodes = self.tree.nodes.iter_mut().rev();
         if let Some(lookup) = nodes.find(|node| !matches!(node.kind, Kind::Calc(_))) {
@@ -248,7 +248,7 @@ impl Compiler<'_> {
         (slots, calc)
     }
 
-    /// The slots with the event times of the streams' records, if rows have their window's time.
+    /// The slots with each stream record's event time, for rows that carry their window's time.
     fn record_times(&self, slots: &mut Slots) -> Vec<usize> {
         let inputs = slots.0.naming.inputs.iter().enumerate();
         let windowed = inputs.filter(|(_, input)| input.schema.has_join_window);

@@ -11,21 +11,21 @@ use crate::events::tuple::{JsonObject, load_column};
 /// The encoding of NULL.
 const NULL: &[u8] = &[0];
 
-/// See the top of this file. It is reused from row to row.
+/// A row decoded into an operator's slots. It is reused from row to row.
 #[derive(Debug)]
 pub struct Loaded<'a> {
     pub row: Row<'a>,
-    /// The row that was loaded last.
+    /// The encoded bytes of the row that was loaded last.
     pub bytes: &'a [u8],
-    /// With the legacy planner, a path that leads through a value of another kind gives NULL, and
-    /// arrays and objects keep their spelling in keys.
+    /// False with the legacy planner, where a path through a value of another kind gives NULL, and
+    /// arrays and objects in keys are not canonicalised.
     pub has_current_planner: bool,
-    /// By slot: the encoding, and the JSON of an object or an array.
+    /// For each slot: the encoded column, and its JSON text if it is an object or an array.
     columns: Vec<(&'a [u8], &'a str)>,
 }
 
 impl<'a> Loaded<'a> {
-    /// All columns are NULL at first.
+    /// Creates a row with `slots` columns, all NULL.
     pub fn new(slots: usize, nulls_bad_values: bool) -> Loaded<'a> {
         let mut row = Row::new();
         row.fields.resize_with(slots, || Field::Value(Value::Null));
@@ -38,8 +38,8 @@ impl<'a> Loaded<'a> {
         }
     }
 
-    /// Puts the columns of a row into these slots. The bytes are this job's own encoding; a damaged
-    /// log is noticed by its checksum before it gets here.
+    /// Decodes the columns of a row into `slots`. The bytes are trusted: they are this job's own
+    /// encoding, and log checksums detect corruption earlier.
     pub fn load(&mut self, slots: &[usize], bytes: &'a [u8]) {
         self.bytes = bytes;
         let mut rest = bytes;
@@ -71,7 +71,8 @@ impl<'a> Loaded<'a> {
         self.columns[slot].0
     }
 
-    /// The first so many columns of a row that was loaded into the slots from 0 on.
+    /// The bytes of the first `count` columns. The row must be loaded into consecutive slots
+    /// from 0.
     #[inline]
     pub fn first_columns(&self, count: usize) -> &'a [u8] {
         let length = self
@@ -82,7 +83,7 @@ impl<'a> Loaded<'a> {
         &self.bytes[..length.sum()]
     }
 
-    /// A column as a value, also an object or an array.
+    /// The value of a column, including objects and arrays.
     #[inline]
     pub fn value(&self, slot: usize) -> Value<'_> {
         match (self.row.field(slot), self.columns[slot].1) {
@@ -95,7 +96,7 @@ impl<'a> Loaded<'a> {
         }
     }
 
-    /// The JSON of a column that has no single value.
+    /// The JSON text of a column that is not a plain value, such as an object or an array.
     #[inline]
     pub fn text(&self, slot: usize) -> Option<&'a str> {
         Some(self.columns[slot].1).filter(|json| !json.is_empty())

@@ -50,44 +50,45 @@ pub(super) const NO_BEFORE: &str = "the Debezium event names no row: declare a P
 #[derive(Debug)]
 pub struct Scan {
     pub filter: Option<Expression>,
-    /// See [`Expression::passes`]. The filter may be made of several, which guard each other.
+    /// See [`Expression::passes`]. The filter may combine several, each guarding those after it.
     pub ends_at_null: bool,
-    /// If set, combine sends these instead of events.
+    /// If set, combine sends partial aggregates instead of events.
     pub partials: Option<Partials>,
     pub changes: Changes,
-    /// Set if a row is identified by the content of its key, and not by the bytes.
+    /// Set if a row is identified by its decoded key instead of the key's bytes.
     pub keys: Option<KeyDecoder>,
-    /// True if the rows of a changelog end with their key.
+    /// True if a changelog's rows have their key appended as the last column.
     pub adds_key: bool,
-    /// True for a lookup's table whose keys nothing reads. A record without one is a row of its
-    /// own.
+    /// True for a lookup's table whose record keys are never read. A record without a key is then a
+    /// separate row.
     pub has_optional_keys: bool,
-    /// True for the results of windows, whose keys lack the window with `key: group`.
+    /// True for window results whose keys may omit the window (`key: group`), so that the record
+    /// timestamp is added to the key.
     pub has_timestamp_in_key: bool,
-    /// True for upserts that are final, and forgotten, once the watermark has passed them.
+    /// True for upserts that become final, and are dropped from state, once the watermark passes.
     pub ends_with_window: bool,
     /// See [`Tree::waits`].
     pub waits: bool,
     pub lateness: Option<Lateness>,
     /// Set if a lookup takes the records as the versions of its table.
     pub view: Option<View>,
-    /// True if the keys in its events are encoded like those of the join that looks them up.
+    /// True if the keys in the scan's events use the key encoding of the join that looks them up.
     pub has_join_key: bool,
     /// True for a table whose declared watermark a temporal join waits for.
     pub has_table_watermark: bool,
-    /// If an ORDER BY has chosen the time field: the cause of each error in reading that field.
+    /// If an ORDER BY chose the time field: the explanation that prefixes errors in reading it.
     pub order_error: Option<String>,
-    /// True if a record whose time field holds no time goes by its timestamp.
+    /// True if a record falls back to its Kafka timestamp when its time field holds no time.
     pub has_optional_time: bool,
-    /// The column of the time in its events, if that may be NULL; see [`Tree::lacks_time`].
+    /// The event column that holds the time, if the time may be NULL; see [`Tree::lacks_time`].
     pub nullable_time: Option<usize>,
     pub outer_names: Option<OuterNames>,
     /// See [`streamgauge_logical_plan::logical::Scan::absent_fields`].
     pub absent_fields: Vec<String>,
-    /// The slot of [`DELETED`], if the query leaves that field to the scan.
+    /// The slot of [`DELETED`], if the scan interprets that field and the query does not read it.
     pub deleted_slot: Option<usize>,
     pub parent: Edge,
-    /// The position of the topic among those that patterns have discovered.
+    /// The topic's index among the topics discovered by topic patterns.
     pub discovered: Option<usize>,
 }
 
@@ -95,17 +96,17 @@ pub struct Scan {
 pub enum Changes {
     None,
     Upserts,
-    /// Upserts whose keys have a schema, and move to other partitions when that changes.
+    /// Upserts whose keys have a schema. A schema change moves a key to another partition.
     OrderedUpserts,
     Events(Box<ChangeEvents>),
-    /// The input's own decoder reads the JSON of `before` and `after`.
+    /// Debezium events with the legacy planner. The input's decoder reads `before` and `after`.
     LegacyDebezium {
         envelope: Box<Decoder>,
         primary_key: Vec<String>,
     },
 }
 
-/// A part of a changelog's event.
+/// One upsert or deletion in a changelog's event.
 pub struct Upsert<'a> {
     flags: u8,
     /// The length-prefixed key, and then the row if there is one.
@@ -119,7 +120,7 @@ impl<'a> Upsert<'a> {
         Ok(Upsert { flags, bytes })
     }
 
-    /// An event with one part. A row comes with [`Upsert::has_substitute_time`].
+    /// Encodes an event with a single upsert. The row's flag is [`Upsert::has_substitute_time`].
     pub fn encode(key: &[u8], row: Option<(&[u8], bool)>) -> Vec<u8> {
         let flags = |(_, is_substitute)| HAS_ROW | (u8::from(is_substitute) * HAS_SUBSTITUTE_TIME);
         let mut event = vec![row.map_or(0, flags)];
@@ -130,7 +131,7 @@ impl<'a> Upsert<'a> {
         event
     }
 
-    /// Gives an event of [`Upsert::encode`] the mark of [`Upsert::follows_gap`].
+    /// Sets the [`Upsert::follows_gap`] flag on an event from [`Upsert::encode`].
     #[inline]
     pub fn mark_gap(event: &mut [u8]) {
         if let Some(flags) = event.first_mut() {
@@ -138,26 +139,27 @@ impl<'a> Upsert<'a> {
         }
     }
 
-    /// True for the version of a change event that was read after any gap in its topic.
+    /// True if this version comes from a change event that was read after a gap in its topic.
     pub fn follows_gap(&self) -> bool {
         self.flags & FOLLOWS_GAP != 0
     }
 
-    /// An event that makes the same change to the versions of a key, but that no lookup finds.
+    /// Encodes this upsert without its row. It changes the key's versions in the same way, but no
+    /// lookup matches it.
     pub fn without_row(&self, key: &[u8]) -> Vec<u8> {
         let mut event = Upsert::encode(key, None);
         event[0] = self.flags & !HAS_ROW | (u8::from(self.has_row()) * IS_EXCLUDED);
         event
     }
 
-    /// The same event for another partition of a replicated table.
+    /// Encodes this upsert as a copy for another partition of a replicated table.
     pub fn copy(&self) -> Vec<u8> {
         let mut event = vec![self.flags | IS_COPY];
         put_bytes(&mut event, self.bytes);
         event
     }
 
-    /// True if another partition reports what is wrong with the row.
+    /// True if another partition has the original, and reports any errors in the row.
     pub fn is_copy(&self) -> bool {
         self.flags & IS_COPY != 0
     }
@@ -170,14 +172,14 @@ impl<'a> Upsert<'a> {
         self.flags & (HAS_ROW | IS_EXCLUDED) == 0
     }
 
-    /// See [`Input::version_time`].
+    /// True if the Kafka timestamp substitutes for a time field; see [`Input::version_time`].
     pub fn has_substitute_time(&self) -> bool {
         self.flags & HAS_SUBSTITUTE_TIME != 0
     }
 }
 
 impl Tree {
-    /// True if an event has a time that advances the watermark of its table. A deletion has none.
+    /// True if the event advances its table's watermark. A deletion has no time, so it does not.
     #[inline]
     pub fn moves_table_watermark(&self, source: i32, event: &[u8]) -> bool {
         let scan = self.scans.get(split_source(source).0);
@@ -186,7 +188,7 @@ impl Tree {
         })
     }
 
-    /// See [`Reading::Event`].
+    /// Decodes and filters a record, and appends its event to `out`; see [`Reading::Event`].
     pub fn read<'a>(
         &self,
         source: i32,
@@ -227,7 +229,7 @@ impl Tree {
                     let slots = &self.nodes[scan.parent.node].slots[0];
                     let mut columns = Loaded::new(slots.len(), row.bad_values_are_null);
                     columns.load(slots, &scratch.part);
-                    // A value that is passed on as it is must be JSON that any reader takes.
+                    // Repair faulty JSON, since the value may be written out as is and must parse.
                     let repaired = record.value.filter(|_| row.has_faults).and_then(repaired);
                     let value = repaired.as_deref().map(str::as_bytes).or(record.value);
                     let record = RecordRef { value, ..*record };
@@ -260,7 +262,8 @@ impl Tree {
                         scratch.is_kept = scan.filter.is_some().then_some(passes);
                         event_time
                     }
-                    // Compaction would leave no row of such a key either.
+                    // Treat an empty value as a deletion: compaction would leave no row for the key
+                    // either.
                     Err(_) if matches!(record.value, None | Some(b"" | b"null")) => {
                         reader.put_deletion(key, record, out)
                     }
@@ -324,7 +327,7 @@ impl Tree {
         })
     }
 
-    /// Reads a block of the input with this number.
+    /// Reads a block of records of the input with index `number` into events.
     #[inline]
     pub fn read_block<'c>(&self, number: usize, block: Block<'c>) -> Events<'c> {
         let (input, filter) = (&self.inputs[number], self.scans[number].filter.as_ref());
@@ -363,12 +366,12 @@ impl Scan {
         matches!(self.changes, Changes::Events(_))
     }
 
-    /// True if a change may leave out the large values that its row keeps.
+    /// True if a change may have placeholders instead of large values that are unchanged.
     pub(super) fn has_placeholders(&self) -> bool {
         matches!(&self.changes, Changes::Events(it) if it.dialect == Dialect::Debezium)
     }
 
-    /// True if its events are [`Change`]s.
+    /// True if the scan's events are encoded as [`Change`]s.
     #[inline]
     pub fn has_ordered_changes(&self) -> bool {
         matches!(self.changes, Changes::OrderedUpserts | Changes::Events(_))
@@ -381,17 +384,17 @@ impl Scan {
         }
     }
 
-    /// True if it takes records for changes of one row that the legacy planner keeps apart.
+    /// True if records with different key bytes can change one row, unlike with the legacy planner.
     pub fn decodes_keys(&self) -> bool {
         self.keys.is_some() && !self.has_join_key || self.has_ordered_changes()
     }
 
-    /// See [`Scan::has_join_key`].
+    /// True if the scan is eligible for [`Scan::has_join_key`].
     pub(super) fn may_have_join_key(&self) -> bool {
         self.view.is_some() && matches!(self.changes, Changes::Upserts) && !self.adds_key
     }
 
-    /// See [`Input::wanted`].
+    /// The columns to read, or `None` if whole records are needed; see [`Input::wanted`].
     pub fn wanted(&self, input: &Input) -> Option<Wanted> {
         input
             .wanted(self.filter.as_ref())
@@ -399,7 +402,7 @@ impl Scan {
     }
 }
 
-/// See [`Scan::has_timestamp_in_key`]. The keys of results are JSON.
+/// Wraps a result's JSON key in an object with its timestamp; see [`Scan::has_timestamp_in_key`].
 fn timed_key(key: &[u8], timestamp: i64) -> Vec<u8> {
     let mut timed = format!("{{\"timestamp\":{timestamp},\"key\":").into_bytes();
     timed.extend(key.iter().chain(b"}"));
@@ -412,7 +415,7 @@ pub struct Reader<'s> {
     pub scan: &'s Scan,
     partition: i32,
     earliest_ms: i64,
-    /// False for a filter.
+    /// False if the job only selects and filters, so that a record needs no timestamp.
     uses_time: bool,
 }
 
@@ -423,7 +426,7 @@ impl Reader<'_> {
         Ok(passes.transpose().map_err(failed_in("where"))? != Some(false))
     }
 
-    /// See [`Scan::nullable_time`].
+    /// True if the row's time field is NULL and [`Scan::nullable_time`] allows that.
     fn lacks_time(&self, row: &Row<'_>) -> bool {
         match (&self.input.event_time, self.scan.nullable_time) {
             (EventTime::Field { expression, .. }, Some(_)) => {
@@ -446,7 +449,7 @@ impl Reader<'_> {
         }
     }
 
-    /// See [`Input::version_time`].
+    /// The row's event time, and whether it is a substitute; see [`Input::version_time`].
     pub fn row_time(&self, row: &Row<'_>) -> Result<(i64, bool), Unread> {
         match self.scan.view {
             Some(_) => self.input.version_time(row),
@@ -454,7 +457,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Also returns whether the row passes the filter. If not, it deletes the one that it replaces.
+    /// Appends a row's upsert to `out`. Returns its event time and whether it passes the filter. A
+    /// row that fails the filter deletes the row that it replaces.
     pub fn put_row(
         &self,
         [key, shown_key]: [&[u8]; 2],
@@ -487,7 +491,8 @@ impl Reader<'_> {
         self.deletion_time(record)
     }
 
-    /// A deletion has no time field, and must not move the watermark of those that do.
+    /// The event time of a deletion, which has no time field. It must not advance a watermark that
+    /// is based on the time field of other records.
     pub fn deletion_time(&self, record: &RecordRef<'_>) -> i64 {
         let has_own_time = self.input.is_table || self.scan.ends_with_window;
         match has_own_time || matches!(self.input.event_time, EventTime::Record) {
@@ -507,7 +512,7 @@ impl Reader<'_> {
         (self.input).decode(self.partition, &RecordRef { value, ..*record }, row)
     }
 
-    /// See [`Scan::keys`].
+    /// The bytes that identify the row with this record key; see [`Scan::keys`].
     #[inline]
     pub fn identity<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, DecodeError> {
         (self.scan.keys.as_ref()).map_or(Ok(key.into()), |keys| keys.identity(key))

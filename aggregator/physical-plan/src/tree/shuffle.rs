@@ -1,5 +1,5 @@
-//! Finds the key by which combine can shuffle the events of a tree: that of the results, if every
-//! operator keeps its state by it. Each internal partition then writes the results of its own keys.
+//! Finds the key by which combine can shuffle a tree's events: the result key, provided that every
+//! operator keys its state by it. Each internal partition then writes the results of its own keys.
 
 use std::rc::Rc;
 
@@ -13,28 +13,28 @@ use crate::events::ShuffleKey;
 #[derive(Debug)]
 pub(crate) enum Shuffle {
     Columns(ShuffleKey),
-    /// The key is `by` of the pattern that takes the events.
+    /// The key is the `by` clause of the pattern that consumes the events.
     Pattern,
 }
 
-/// For each scan below an operator, in their order: its number, and a column of its events.
+/// A (scan index, event column) pair for each scan below an operator, in scan order.
 type Places = Rc<[(usize, usize)]>;
 
-/// How rows would have to be shuffled to be partitioned by one of their columns.
+/// The event columns to shuffle by, so that an operator's rows are partitioned by a given column.
 #[derive(Clone, Default)]
 enum Route {
     #[default]
     None,
     Column(Places),
-    /// The same, but an outer join may have put NULL in the column's place.
+    /// Like `Column`, but an outer join may have replaced the value with NULL.
     Padded(Places),
-    /// An object of such columns.
+    /// An object whose members are each a `Column` route.
     Object(Vec<(String, Places)>),
 }
 
 impl Tree {
-    /// The key that all results of an event have. `None` if the tree is not shuffled, or the event
-    /// has no results because its key cannot be evaluated.
+    /// The key shared by all results of an event. `None` if the tree is not shuffled, or if the
+    /// event has no results because its key cannot be evaluated.
     #[inline]
     pub fn shuffle_key<'t>(
         &self,
@@ -64,14 +64,14 @@ impl Tree {
         let (Kind::Match(found), true) = (&self.nodes.first()?.kind, self.is_flat) else {
             return of_columns;
         };
-        // The results of a flat pattern have its key, unless they declare their own.
+        // A flat pattern's results are keyed by its `by`, unless they declare their own key.
         of_columns.or((!found.pattern.has_own_key()).then_some(Shuffle::Pattern))
     }
 
     fn find_shuffle_key(&self) -> Option<ShuffleKey> {
         let mut inputs: Vec<[Option<Vec<Route>>; 2]> = vec![[None, None]; self.nodes.len()];
         for (number, (scan, input)) in self.scans.iter().zip(&self.inputs).enumerate() {
-            // The event that deletes a row does not have its columns, nor does a partial.
+            // Give up on these scans: deletions and partials lack the columns to shuffle by.
             if scan.is_changelog() || input.is_table || scan.partials.is_some() {
                 return None;
             }
@@ -86,7 +86,8 @@ impl Tree {
                 inputs[parent.node] = sides.map(Some);
                 continue;
             }
-            // This node has no slots, and passes the rows of an aggregation on by their keys.
+            // `Latest` has no slots and forwards an aggregation's rows by key, so routes carry
+            // over.
             if let (Kind::Latest { .. }, Some(parent)) = (&node.kind, node.parent) {
                 let [routes, _] = sides;
                 unite(&mut inputs, parent, routes);
@@ -115,7 +116,7 @@ impl Tree {
     }
 }
 
-/// Adds the rows of a scan or a node to the input of another.
+/// Merges the column routes of a scan or a node into those of the input that it feeds.
 fn unite(inputs: &mut [[Option<Vec<Route>>; 2]], edge: Edge, routes: Vec<Route>) {
     let input = &mut inputs[edge.node][edge.side];
     let Some(known) = input.take() else {
@@ -175,7 +176,7 @@ fn routes_of(node: &Node, mut slots: Vec<Route>) -> Vec<Route> {
     }
 }
 
-/// The route of the key of the results that a node makes.
+/// The route of the result key that a node produces.
 fn key_of(kind: &Kind, slots: &[Route]) -> Route {
     let member = |name: &String, expression| Some((name.clone(), field(expression, slots)?));
     let members = match kind {
@@ -221,9 +222,9 @@ fn field(expression: &Expression, slots: &[Route]) -> Option<Places> {
     }
 }
 
-/// A column of one side has a route if the join equates it with a column of the other side.
+/// The route of a join's output column, which needs an equality with a column of the other side.
 fn joined(join: &Join, side: usize, slot: usize, slots: &[Route]) -> Route {
-    // A key that is NULL has no partner in any partition.
+    // Padded columns qualify too, since a NULL key matches no row in any partition.
     let places = |slot: Option<usize>| match slots.get(slot?)? {
         Route::Column(places) | Route::Padded(places) => Some(places),
         _ => None,
@@ -231,7 +232,7 @@ fn joined(join: &Join, side: usize, slot: usize, slots: &[Route]) -> Route {
     let mut equalities = join.keys[side].0.iter().zip(&join.keys[1 - side].0);
     let both = equalities.find_map(|((own, is_text), (other, _))| {
         let (own, other) = (places(own.field_slot())?, places(other.field_slot())?);
-        // As texts, values of different types are equal.
+        // Exclude keys compared as text, because values of different types can then be equal.
         (!is_text && places(Some(slot)) == Some(own)).then(|| union(own, other))
     });
     let may_be_absent = [join.kind.keeps_right(), join.kind.keeps_left()][side];
@@ -243,7 +244,7 @@ fn joined(join: &Join, side: usize, slot: usize, slots: &[Route]) -> Route {
 }
 
 impl Route {
-    /// True if rows with equal values in one of two columns are partitioned by the other.
+    /// True if both routes partition rows in the same way.
     fn equals(&self, other: &Route) -> bool {
         match (self, other) {
             (Route::Column(one), Route::Column(other)) => one == other,

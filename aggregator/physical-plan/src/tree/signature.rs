@@ -15,8 +15,8 @@ use super::{
 use crate::canonical::{Canonical, canonical, numbered, record};
 
 impl Tree {
-    /// The part of the signature that says where each stored value is. Checkpoints have its hash,
-    /// so its text must not change.
+    /// The part of the signature that describes the position of each stored value. Checkpoints
+    /// store its hash, so the text must not change.
     pub fn layout(&self) -> String {
         let nodes = self.nodes.iter().map(|node| {
             let (groups, columns) = match &node.kind {
@@ -56,7 +56,7 @@ impl Canonical for Node {
 
 impl Node {
     fn position(&self) -> String {
-        // The planner is free to rename its own columns.
+        // Omit the names of internal columns, so that the planner is free to rename them.
         let is_internal = |name: &&String| name.is_empty() || name.contains('$');
         let names = self.names.iter();
         let names = names.map(|name| Some(name).filter(|it| !is_internal(it)));
@@ -85,7 +85,7 @@ impl Canonical for Edge {
 }
 
 impl Canonical for KeyDecoder {
-    /// With one, a row is identified by the content of its key, and not by its bytes.
+    /// Records only that a row is identified by its decoded key instead of the key's bytes.
     fn canonical(&self) -> String {
         "decoded".to_owned()
     }

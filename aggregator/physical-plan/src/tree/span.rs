@@ -1,4 +1,4 @@
-//! Which records the results of a tree depend on. That decides how a job can be changed.
+//! Determines which records a tree's results depend on, and so how the job can be changed.
 
 use streamgauge_aggregates::window::WindowAssigner;
 use streamgauge_logical_plan::logical::{Firing, JoinBound};
@@ -25,8 +25,8 @@ impl Tree {
         self.logical.as_ref().is_some_and(|it| it.has_revised_rows)
     }
 
-    /// How long after the watermark has passed its time a row is expected to be retracted; `None`
-    /// for ever.
+    /// How long after the watermark passes a row's time the row may still be retracted. `None`
+    /// means that there is no limit.
     pub fn retracted_within_ms(&self) -> Option<i64> {
         let times_to_live = self.stream_kinds().filter_map(|kind| match kind {
             Kind::Aggregate(aggregate) => aggregate.time_to_live_ms,
@@ -41,7 +41,7 @@ impl Tree {
         }
     }
 
-    /// True if the records decide where a result ends, as in a session.
+    /// True if a result's end depends on the records rather than on fixed bounds, as in a session.
     pub fn has_open_ends(&self) -> bool {
         self.stream_kinds().any(|kind| match kind {
             Kind::Match(found) => found.pattern.within_ms.unwrap_or(0) == 0,
@@ -49,8 +49,8 @@ impl Tree {
         })
     }
 
-    /// How far apart the records of one result, and the result's own time, may be. The windows of
-    /// an aggregation at the root do not count.
+    /// The maximum time span covered by the records of one result and the result's own time. The
+    /// windows of a root aggregation are not counted.
     pub fn span_ms(&self) -> i64 {
         let spans = self.stream_kinds().map(|kind| match kind {
             Kind::Aggregate(aggregate) if aggregate.is_root => 0,
@@ -62,7 +62,7 @@ impl Tree {
                 } => before_ms.abs().max(after_ms.abs()),
                 _ => 0,
             },
-            // Both sides of a join have the same windows, and so has an aggregation above it.
+            // Count these windows only once: both join sides and an aggregation above share them.
             Kind::Windows(_) if self.is_flat => 0,
             Kind::Sink { .. } => self
                 .join_windows
@@ -85,8 +85,8 @@ impl Tree {
         declared.or_else(|| self.stream_kinds().filter_map(windows_of).last())
     }
 
-    /// True if the aggregates without a window may hold back their rows during a backlog. A TTL or
-    /// a temporal join would give other results then.
+    /// True if the aggregates without a window may defer their output during a backlog. False with
+    /// a TTL or in a temporal join's table, where deferring would change the results.
     pub fn holds_back_backlogs(&self) -> bool {
         let may_hold = self.nodes.iter().filter_map(|node| match &node.kind {
             Kind::Aggregate(it) if it.firing == Firing::Continuous => {
@@ -97,8 +97,8 @@ impl Tree {
         !self.has_legacy_planner && may_hold.reduce(|all, next| all && next) == Some(true)
     }
 
-    /// Leaves out the tables of temporal joins, if every version reads them from their start. It
-    /// does not read the streams below an aggregation or a join in such a table that way.
+    /// The kinds of all nodes, except those in temporal join tables if every job version reads
+    /// those tables from the start. That does not hold if such a table aggregates or joins streams.
     fn stream_kinds(&self) -> impl Iterator<Item = &Kind> {
         let mut scans = self.scans.iter().zip(&self.inputs);
         let are_whole =
@@ -112,9 +112,8 @@ impl Tree {
         self.lookups_from(edge).next().is_some()
     }
 
-    /// See [`crate::plan::Plan::lookup_depth`]. A stream counts only if a join by
-    /// processing time looks its rows up, and they do not wait for the watermark on their way
-    /// there.
+    /// See [`crate::plan::Plan::lookup_depth`]. For a stream, only processing-time joins that look
+    /// up its rows count, and only if its scan does not wait for the watermark.
     pub fn lookup_depth(&self, source: i32) -> usize {
         let mut inputs = self.scans.iter().zip(&self.inputs);
         let Some((scan, input)) = inputs.nth(split_source(source).0) else {
@@ -127,7 +126,7 @@ impl Tree {
             .count()
     }
 
-    /// The temporal joins in whose tables the rows of an edge are.
+    /// The bounds of the temporal joins whose table side the edge leads to.
     fn lookups_from(&self, edge: Option<Edge>) -> impl Iterator<Item = JoinBound> {
         let edges = self.edges_from(edge).filter(|edge| edge.side == 1);
         edges.filter_map(|edge| match &self.nodes.get(edge.node)?.kind {
@@ -136,7 +135,8 @@ impl Tree {
         })
     }
 
-    /// The way to the root. Rows keep their side in an [interleave](Kind::Interleave).
+    /// The edges from `first` to the root. Rows keep their side in an
+    /// [interleave](Kind::Interleave).
     pub fn edges_from(&self, first: Option<Edge>) -> impl Iterator<Item = Edge> {
         std::iter::successors(first, |edge| {
             let node = self.nodes.get(edge.node)?;

@@ -1,4 +1,4 @@
-//! Compiles the operators that keep rows. `join.rs` has the joins, and `over.rs` OVER.
+//! Compiles the stateful operators, except joins (`join.rs`) and OVER (`over.rs`).
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ impl Kind {
     }
 }
 
-/// See [`Aggregate::totals`].
+/// Encodes the keys of the groups that have a row without input; see [`Aggregate::totals`].
 fn total_keys(declared: &logical::Aggregate) -> Vec<Vec<u8>> {
     let Some((_, others)) = declared.group_by.split_last() else {
         return vec![Vec::new()];
@@ -55,7 +55,8 @@ impl Need {
         }
     }
 
-    /// For an operator that fires in this way, and otherwise keeps the times of its rows.
+    /// The requirement on an operator's input: `self` if it fires continuously and so keeps its
+    /// rows' times. Otherwise it waits for the watermark, and any row behind that is late.
     pub fn unless_per_window(self, firing: Firing) -> Need {
         match firing {
             Firing::Continuous => self,
@@ -93,7 +94,8 @@ impl Compiler<'_> {
             let reason = not_in_legacy_state("a session window over revised rows");
             self.refuse(&relation.place, "window", reason);
         }
-        // A pair is made once for each of its windows, and counts in that one alone.
+        // Use non-overlapping steps, because a window join emits a pair once for each of its
+        // windows, and each copy must count only in its own.
         let windows =
             windows.map(
                 |it| match self.tree.join_windows.is_some() && it.has_overlaps() {
@@ -141,8 +143,8 @@ impl Compiler<'_> {
         )
     }
 
-    /// True for sessions with counters that late records revise. Only their rows tell the reading
-    /// before a session.
+    /// True for sessions with counter aggregates that late records can revise. They keep their
+    /// rows, which are the only source of the last reading before a session.
     fn keeps_readings(&self, input: &Relation, declared: &logical::Aggregate) -> bool {
         let is_session = |it: &Window| matches!(it.kind, WindowKind::Session { .. });
         self.declaration.revises_rows() && declared.window.as_ref().is_some_and(is_session) && {
@@ -240,7 +242,8 @@ impl Compiler<'_> {
             emits_each_change: need.is_table,
             time_to_live_ms: self.time_to_live_ms(),
         };
-        // Deduplication. In any other ranking, a large number is more likely an amount.
+        // Only a deduplication treats epoch numbers as times. In any other ranking, a large number
+        // is more likely an amount.
         if let (1, Firing::Continuous, [key, ..]) = (limit, rank.firing, &mut compiled.order_by[..])
         {
             let declared = key.expression.as_ref().map(Expression::declared_type);
@@ -252,8 +255,8 @@ impl Compiler<'_> {
         self.calc(rows, &slots, 1, outputs)
     }
 
-    /// Keeps all rows of each declared key, and lets the latest one through. So the retraction of
-    /// one row does not delete another that has its key. A row is its value and its key.
+    /// Adds a rank that keeps all rows of each declared key and emits the latest, so that
+    /// retracting one row does not delete another with the same key. Each row is a value and a key.
     pub fn materialize_upserts(&mut self, rows: Stream) -> Stream {
         let rank = Rank {
             partition_by: vec![Output::Column(1)],
@@ -281,7 +284,7 @@ impl Compiler<'_> {
         need: Need,
     ) -> Stream {
         let input = &relation.inputs[0];
-        // An opening row comes once, without a key.
+        // An opening row (`logical/constants.rs`) is emitted once, so it has no key and no TTL.
         let is_opening_row = input.updates() && !relation.is_revised;
         let mut slots = self.slots_over(input);
         let outputs =
@@ -352,7 +355,7 @@ impl Compiler<'_> {
         } else {
             [None; 2]
         };
-        // Below a temporal join, the operator above that says what is late.
+        // Below a temporal join, keep the lateness set by the operator above that join.
         let need = if need.waits {
             Need {
                 is_exact: false,
@@ -374,8 +377,8 @@ impl Compiler<'_> {
         wanted: &[Wanted],
         need: Need,
     ) -> Stream {
-        // A match may become final after its last event. A job revises what follows from it then,
-        // and a query waits for it.
+        // A match may become final after its last event. A job then revises the results derived
+        // from it, whereas an ad hoc query delays the watermark to wait for it.
         let wait_ms = match self.declaration.ad_hoc {
             Some(_) => found.pattern.within_ms,
             None => relation.is_revised.then_some(0),

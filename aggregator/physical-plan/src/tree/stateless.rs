@@ -1,4 +1,4 @@
-//! Compiles the operators that keep no rows.
+//! Compiles the stateless operators.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl Compiler<'_> {
         need: Need,
     ) -> Stream {
         let mut slots = self.slots_over(input);
-        // Columns that nothing uses have their errors reported too.
+        // Compile every column, so that errors in unused columns are reported too.
         let mut unused = Slots(slots.0.clone());
         for (at, column) in project.columns.iter().enumerate() {
             self.column(&mut unused, column);
@@ -99,7 +99,7 @@ impl Compiler<'_> {
                 .omitted
                 .iter()
                 .map(|it| (it.clone(), Output::Omitted));
-            // Decorrelation passes the outer values of a subquery through its projections.
+            // Hide the outer values that decorrelation passes through a subquery's projections.
             let hides_outer =
                 self.declaration.state_format.binds_names() && !project.rest.is_empty();
             let members = project
@@ -189,7 +189,7 @@ impl Compiler<'_> {
         self.calc(rows, &kept, unnest.columns.len().max(1) + 1, outputs)
     }
 
-    /// `element` is the number of the input that the UNNEST adds.
+    /// Records an UNNEST for later warnings. `element` is the index of the input that it adds.
     fn note_unnested(
         &mut self,
         relation: &Relation,
@@ -245,7 +245,7 @@ impl Compiler<'_> {
         self.calc(rows, &slots, WINDOW_COLUMNS.len(), outputs)
     }
 
-    /// `copies` says that each row is kept once for each of its windows.
+    /// Builds a window's assigner. `copies` is true if each row is copied into all its windows.
     pub fn assigner(&mut self, window: &Window, place: &Text, copies: bool) -> WindowAssigner {
         if copies && window.overlap() > OVERLAP_MAX {
             let reason = format!("each row would be copied into more than {OVERLAP_MAX} windows");

@@ -1,4 +1,4 @@
-//! Compiles the columns whose times are converted: see `expression/compile/coerce.rs`.
+//! Compiles columns whose time values need conversion; see `expression/compile/coerce.rs`.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::value::Value;
@@ -12,11 +12,11 @@ use super::Output;
 use super::compile::{Compiler, Slots, Wanted, position_among};
 use crate::plan::Aggregation;
 
-/// The columns of a union, each with the form of its times if the parts differ in it.
+/// The columns of a union, each with a common time form if the union's parts differ in theirs.
 type Forms = Vec<(String, Option<TimeForm>)>;
 
 impl Compiler<'_> {
-    /// See [`Naming::zones`].
+    /// The time zone of each timestamp column that was computed in one; see [`Naming::zones`].
     pub(super) fn zones(&self, relation: &Relation, scope: &Naming) -> Vec<(FlowColumn, String)> {
         let mut zones = Vec::new();
         for (at, input) in scope
@@ -38,7 +38,7 @@ impl Compiler<'_> {
         zones
     }
 
-    /// Empty if no column is converted.
+    /// The common time form of each column of a union. Empty if no column needs conversion.
     pub(super) fn time_forms(&self, parts: &[Slots]) -> Forms {
         let schemas = || {
             parts
@@ -57,7 +57,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// A column of a union, from one of its parts.
+    /// Compiles a union's column from one of its parts, converting it to the common time form.
     pub(super) fn united(
         &mut self,
         part: &Relation,
@@ -85,7 +85,7 @@ impl Compiler<'_> {
         })
     }
 
-    /// The value of LAG and its default, which share a column.
+    /// Compiles the value and the default of LAG to one time form, since they share a column.
     pub(super) fn lagged(
         &mut self,
         slots: &mut Slots,
@@ -114,7 +114,8 @@ impl Compiler<'_> {
         (output(value), default.map(&mut output))
     }
 
-    /// Reports errors under this field of the declaration.
+    /// Compiles `scalar` and applies `convert`. Errors are reported under the declaration's
+    /// `field`.
     pub(super) fn converted(
         &mut self,
         slots: &mut Slots,
@@ -130,7 +131,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// The time fields among the columns that an operator makes, as those of the input `number`.
+    /// The time fields among an operator's output columns, attributed to input `number`.
     pub(super) fn passed_time_fields(&self, relation: &Relation, number: usize) -> Vec<TimeField> {
         if self.tree.has_legacy_planner {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! The state TTLs of a tree, and the state and the results that they end.
+//! The state TTLs of a tree, and the state and results that they expire.
 
 use streamgauge_aggregates::accumulator::Position;
 use streamgauge_logical_plan::logical::{Firing, JoinBound};
@@ -7,7 +7,7 @@ use super::{Edge, JOINED_EVENT, Kind, Loaded, Node, Output, Stages, Tree};
 use crate::events::split_source;
 
 impl Kind {
-    /// How long the operator keeps a key, if neither a window nor an interval says so.
+    /// The operator's TTL: how long it keeps a key that no window or interval bounds.
     pub fn time_to_live_ms(&self) -> Option<i64> {
         match self {
             Kind::Aggregate(it) if it.firing == Firing::Continuous => it.time_to_live_ms,
@@ -29,8 +29,8 @@ impl Tree {
         nodes.filter_map(|node| node.kind.time_to_live_ms())
     }
 
-    /// True if the node's TTL only forgets duplicates, which a late row needs as long as it counts.
-    /// Any other TTL decides which results there are.
+    /// True if the node's TTL only expires deduplication state, which is needed for as long as late
+    /// rows are accepted. Any other TTL determines which results exist.
     pub fn forgets_duplicates(&self, node: &Node) -> bool {
         let mut above = self
             .edges_from(node.parent)
@@ -49,13 +49,13 @@ impl Tree {
         }
     }
 
-    /// True if the rows of an edge become results without passing an operator with state.
+    /// True if the rows of an edge reach the results without passing a stateful operator.
     pub fn reaches_results(&self, edge: Option<Edge>) -> bool {
         let mut kinds = self.edges_from(edge).map(|it| &self.nodes[it.node].kind);
         kinds.all(|kind| matches!(kind, Kind::Calc(_) | Kind::Unnest(_) | Kind::Sink { .. }))
     }
 
-    /// The TTL, if it ends all results of a table, and some of them without a tombstone.
+    /// The TTL, if it expires all results of a table, and some of them without a tombstone.
     pub fn undeleted_rows_ms(&self) -> Option<i64> {
         if !self.updates
             || self.has_revised_rows()
@@ -84,8 +84,8 @@ impl Tree {
         longest_ms
     }
 
-    /// The input that takes an event as a row, and its columns. There is no such input for the
-    /// upserts of a changelog.
+    /// Returns the node input that receives an event as a row, and the row's columns. The input is
+    /// `None` for the upserts of a changelog.
     pub fn row_of<'e>(
         &self,
         (position, payload): (Position, &'e [u8]),
@@ -100,8 +100,8 @@ impl Tree {
         (scan.map(|it| it.parent), payload)
     }
 
-    /// Writes the key under which the operator at an input stores a row. Returns false if it has no
-    /// key.
+    /// Writes to `key` the state key of a row in the operator at `input`. Returns false if there is
+    /// no key.
     pub fn state_key(
         &self,
         input: Option<Edge>,

@@ -1,4 +1,5 @@
-//! Compiles what an UNNEST joins to each row, and the operator that gives rows another time.
+//! Compiles the elements that an UNNEST joins to each row, and the operator that reassigns the
+//! event time of rows.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ impl Compiler<'_> {
         };
         let mut scratch = slots.0.clone();
         scratch.naming.is_for_types = true;
-        // As in a union, the times of a column get one form.
+        // As in a union, convert all times in a column to one common form.
         let forms = Vec::from_iter((0..unnest.columns.len()).map(|column| {
             let values = rows.iter().filter_map(|row| row.values.get(column));
             let types = values.map(|it| it.compile(&mut scratch).map(|it| it.column_type(false)));
@@ -54,7 +55,7 @@ impl Compiler<'_> {
         Elements::Rows(compiled)
     }
 
-    /// Only a query that ends has this operator, so no row is late for the new time.
+    /// Gives rows `time` as their event time. Only bounded queries do this, so no row is late.
     pub(super) fn timed(&mut self, input: &Relation, time: &Scalar, wanted: &[Wanted]) -> Stream {
         let mut slots = self.slots_over(input);
         let mut outputs = Vec::from_iter(wanted.iter().map(|it| slots.column(it.clone())));

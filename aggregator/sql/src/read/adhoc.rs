@@ -1,4 +1,4 @@
-//! Declares the job that runs an ad hoc query, from the plan that its statement was lowered to.
+//! Builds the declaration of the job that runs an ad hoc query, from its lowered statement.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ pub struct AdHocJob {
     pub statement: Arc<AdHocStatement>,
     pub file: &'static str,
     pub topic: String,
-    /// The sources, each with its `format` as the user wrote it.
+    /// Pairs of a source topic and its `format`, as the user wrote it.
     pub formats: Vec<(String, String)>,
-    /// The sources whose keys have the format of their values.
+    /// The source topics whose keys are decoded with the same format as their values.
     pub decoded_keys: Vec<String>,
-    /// The sources whose records are lists of rows.
+    /// The source topics in which each record is a list of rows.
     pub lists: Vec<String>,
-    /// The sources whose `unnest` and `key_format` apply.
+    /// Source definitions whose `unnest` and `key_format` are copied to the query's sources.
     pub job_sources: Vec<Source>,
     pub max_out_of_orderness: Option<&'static str>,
 }
@@ -31,7 +31,8 @@ impl AdHocJob {
         &self.statement.written
     }
 
-    /// Only the bindings of `text` are read. Errors in the settings are at line 0.
+    /// Builds the query's declaration, with the bindings of `job`. Errors in the source settings
+    /// are reported at line 0.
     pub fn read(&self, job: &StoredJob) -> File {
         let (mut reader, nowhere) = (Reader::new(self.file), Text::default());
         reader.bindings = job.bindings.clone();

@@ -19,7 +19,7 @@ const CHART_FIELDS: [&str; 12] = [
 const VIEW_FIELDS: [&str; 2] = ["zero", "stack"];
 const RANGE: &str = "range";
 
-/// The units that the web UI scales, each with its other spellings in lower case.
+/// The units that the web UI scales, each with its alternative spellings in lower case.
 const UNITS: [(&str, &[&str]); 6] = [
     ("bytes", &["byte"]),
     ("seconds", &["second", "sec"]),
@@ -46,7 +46,7 @@ pub fn dashboard_view(dashboard: &Dashboard) -> DashboardView {
 }
 
 impl Reader<'_> {
-    /// `None` if an error makes the dashboard unusable; the errors are in `self.diagnostics`.
+    /// Reads a dashboard. `None` if an error makes it unusable; errors go to `self.diagnostics`.
     pub(super) fn dashboard(
         &mut self,
         root: &Node,
@@ -62,7 +62,7 @@ impl Reader<'_> {
         ];
         let mapping = self.mapping(root, "", &fields)?;
         let range = self.dashboard_range(&mapping);
-        // The name is part of an address, as those of topics are.
+        // Validate the name like a topic name, because it also appears in a URL.
         let name = self.topic(&mapping, DASHBOARD, true);
         let title = self.text(&mapping, "title", false);
         let description = self.text(&mapping, "description", false);
@@ -179,7 +179,7 @@ impl Reader<'_> {
         Some((chart, view))
     }
 
-    /// A list of distinct column names, or a single name.
+    /// Reads a list of distinct column names, or a single name.
     fn column_list(&mut self, mapping: &Mapping<'_>, field: &str) -> Option<Vec<String>> {
         let (node, path) = (self.find(mapping, field)?, mapping.path(field));
         let items = match &node.kind {

@@ -30,10 +30,11 @@ impl Reader<'_> {
         (DeclaredLateness::Duration, duration_ms.unwrap_or(0))
     }
 
-    /// `other` names what the field may have instead.
+    /// Parses a duration into milliseconds. `other` lists the field's other values for the error
+    /// hint.
     pub(super) fn duration_in(&mut self, text: &Text, path: &str, other: &str) -> Option<i64> {
         let usual = self.usual_duration(text, path);
-        // humantime has another abbreviation for months.
+        // humantime abbreviates months as `M`, not `mo`.
         let spelled = replace_units(&usual, |unit| if unit == "mo" { "M" } else { unit }.into());
         let (reason, advice) = match humantime::parse_duration(&spelled) {
             Ok(duration) if duration.subsec_nanos() % 1_000_000 != 0 => {
@@ -64,8 +65,8 @@ impl Reader<'_> {
         Some(duration)
     }
 
-    /// A duration as numbers with units in lower case. `M` stays, and gets a warning: it means
-    /// months, and people who write it mostly mean minutes.
+    /// Normalises a duration to numbers with lower-case units. `M` is kept but reported as
+    /// ambiguous: it means months, yet most people who write it mean minutes.
     pub(super) fn usual_duration(&mut self, text: &Text, path: &str) -> String {
         let usual = from_iso(&text.text).unwrap_or_else(|| {
             replace_units(&text.text, |unit| match unit {
@@ -89,7 +90,7 @@ impl Reader<'_> {
     }
 }
 
-/// Replaces each run of letters.
+/// Replaces each run of letters in `text` with the result of `replace`.
 fn replace_units(text: &str, replace: impl Fn(&str) -> String) -> String {
     let mut replaced = String::new();
     let mut rest = text;
@@ -104,7 +105,7 @@ fn replace_units(text: &str, replace: impl Fn(&str) -> String) -> String {
     replaced + rest
 }
 
-/// `1h 30m` for `PT1H30M`.
+/// Converts an ISO-8601 duration such as `PT1H30M` to the form `1h 30m`.
 fn from_iso(text: &str) -> Option<String> {
     let span: Span = text.starts_with(['P', 'p']).then(|| text.parse().ok())??;
     let parts: [(i64, &str); 10] = [

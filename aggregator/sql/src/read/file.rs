@@ -19,12 +19,14 @@ pub struct File {
 
 pub struct Draft {
     pub declaration: Declaration,
-    /// False if placeholders stand for invalid fields. It then serves only to find further errors.
+    /// False if invalid fields were replaced by placeholders. The draft is then used only to find
+    /// further errors.
     pub is_complete: bool,
 }
 
 impl File {
-    /// Plain topics are accepted only with `topics`, which receives them.
+    /// Reads all documents of a file. Topics without a job are accepted only if `topics` is given,
+    /// and are added to it.
     pub fn read(
         job: &StoredJob,
         file: &str,
@@ -53,7 +55,8 @@ impl File {
             Ok(documents) => documents,
             Err(error) => {
                 let advice = line(error.place.line).and_then(typing::advice_on_yaml);
-                // A key without its plain space shows only where the next one begins.
+                // Check the previous line too: YAML reports a special space after a key only at the
+                // next key.
                 let before = line(error.place.line.saturating_sub(1));
                 let advice =
                     advice.or_else(|| typing::advice_on_characters(before?, "the line before"));
@@ -151,14 +154,14 @@ impl File {
             .iter()
             .flat_map(|it| typing::unintended_keys(&it.root))
         {
-            // The other errors of that line only follow from this one.
+            // Replace the other errors on this line, which are only consequences of this one.
             if reader
                 .diagnostics
                 .extract_if(.., |it| it.line == key.line)
                 .count()
                 > 0
             {
-                // Compiling the cut expressions would repeat the error.
+                // Drop the drafts: compiling their truncated expressions would repeat the error.
                 declarations.clear();
                 reader.error(key, "", reason, Some(help.to_owned()));
             }
@@ -183,7 +186,7 @@ impl File {
         Ok(reader.into_file(declarations, dashboards))
     }
 
-    /// The errors in their order, with advice on the characters of their lines.
+    /// Returns the errors sorted by position, with hints about suspicious text in their lines.
     pub fn into_diagnostics(mut self, text: &str) -> Vec<Diagnostic> {
         let lines = Vec::from_iter(text.strip_prefix('\u{feff}').unwrap_or(text).lines());
         for diagnostic in &mut self.diagnostics {

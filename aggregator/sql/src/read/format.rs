@@ -11,11 +11,11 @@ use super::{Kind, Mapping, Node, Reader};
 
 const CSV_FORM: &str = "needs its columns in order, as in { csv: [shop, amount: number] }";
 const REGEX_FORM: &str = r"regex needs its pattern, as in { regex: 'took (?<ms>\d+) ms' }";
-/// The most columns that `skip` may stand for, together with those before them.
+/// The maximum column count that `skip` may reach, including the columns before it.
 const SKIPPED_MAX: usize = 4096;
 
 impl Reader<'_> {
-    /// `source` is the mapping that names the topic.
+    /// Reads a format field of `source`, the mapping that names the topic.
     pub(super) fn source_format(&mut self, source: &Mapping<'_>, field: &str) -> Option<Format> {
         let node = self.find(source, field)?;
         self.format_in(node, source.path(field))
@@ -151,7 +151,7 @@ impl Reader<'_> {
     }
 }
 
-/// The value of `skip: 5` or `skip: rest`. With a type, `skip` is the name of a column.
+/// The value of `skip: 5` or `skip: rest`. `None` if it is a type, as `skip` is then a column name.
 fn skip_count(node: &Node) -> Option<&Text> {
     let Kind::Map(entries) = &node.kind else {
         return None;

@@ -12,7 +12,7 @@ const KINDS: [(&str, JoinKind); 4] = [
 ];
 
 impl Reader<'_> {
-    /// `None` if an error makes one of the joins unusable.
+    /// Reads one join or a list of joins. `None` if an error makes any of them unusable.
     pub(super) fn joins(&mut self, node: &Node) -> Option<Vec<Join>> {
         let nodes = match &node.kind {
             Kind::List(nodes) => nodes.as_slice(),

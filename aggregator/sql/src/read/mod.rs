@@ -76,7 +76,7 @@ pub const FIELDS: &[&str] = &[
     "blind_alert",
     "configs",
 ];
-/// How many windows may hold the same record if each record can give all of them new results.
+/// The maximum number of windows per record if each record can update all of their results.
 const REFINED_MAX: i64 = 1_000;
 const RESULT_COLUMNS: [&str; 3] = ["window_start", "window_end", "revision"];
 
@@ -84,9 +84,9 @@ const RESULT_COLUMNS: [&str; 3] = ["window_start", "window_end", "revision"];
 struct Reader<'f> {
     file: &'f str,
     diagnostics: Vec<Diagnostic>,
-    /// This field and those below are about the declaration that is being read.
+    /// Warnings for the declaration being read. The fields below also apply to that declaration.
     warnings: Vec<Diagnostic>,
-    /// The lines of a statement, and advice for any error in them.
+    /// The line range of each SQL statement that has a hint to add to any error in those lines.
     advice_on_sql: Vec<(std::ops::RangeInclusive<usize>, String)>,
     bindings: Bindings,
     meaning: Meaning,
@@ -94,7 +94,7 @@ struct Reader<'f> {
     additions: Additions,
 }
 
-/// A mapping whose entries are taken one by one.
+/// A YAML mapping whose fields are being read, with its position and path for errors.
 struct Mapping<'n> {
     place: &'n Text,
     path: String,
@@ -136,7 +136,8 @@ impl Reader<'_> {
         });
     }
 
-    /// Refuses a text with two readings. A job of an earlier release keeps its own, with a warning.
+    /// Reports ambiguous text as an error. A job from an earlier release only gets a warning, and
+    /// keeps its interpretation.
     fn doubt(&mut self, place: &Text, field: &str, reason: String, suggestion: Option<String>) {
         match self.meaning.state_format.has_level_35_defaults() {
             true => self.error(place, field, reason, suggestion),
@@ -165,7 +166,7 @@ impl Reader<'_> {
         }
     }
 
-    /// `None` if an error makes the declaration unusable; the errors are in `self.diagnostics`.
+    /// Reads a declaration. `None` if an error makes it unusable; errors go to `self.diagnostics`.
     fn declaration(&mut self, root: &Node, text: String) -> Option<Draft> {
         let mapping = self.mapping(root, "", FIELDS)?;
         (self.additions, self.regex_budget) = Default::default();
@@ -214,7 +215,7 @@ impl Reader<'_> {
         self.job(mapping, head, sql, query, wording)
     }
 
-    /// Completes a query with the settings of its job.
+    /// Combines a query with its job's settings into a draft declaration.
     fn job(
         &mut self,
         mapping: Mapping<'_>,
@@ -279,8 +280,7 @@ impl Reader<'_> {
         let configs = self.configs(&mapping);
         self.column_names(&query.group_by, &query.aggregate);
         let complete = topic.is_some() && query.is_complete;
-        // Placeholders stand in for missing parts, so that the expressions are checked all the
-        // same.
+        // Use placeholders for missing parts, so that the expressions are still checked.
         let mut declaration = Declaration {
             topic: topic.unwrap_or_default(),
             format: self
@@ -416,7 +416,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
             .chain(aggregate.iter().map(|column| ("aggregate", column)))
         {
             let path = format!("{field}.{}", column.name);
-            // The first release allowed this name.
+            // Jobs from the first release may have a column named `revision`.
             let is_free = self.meaning.state_format.is_legacy() && column.name == "revision";
             if RESULT_COLUMNS.contains(&column.name.as_str()) && !is_free {
                 self.error(
@@ -502,7 +502,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
         configs
     }
 
-    /// `bare` allows paths without a name.
+    /// Reads a set of columns. With `bare`, it may be a list in which paths need no name.
     fn columns(&mut self, node: &Node, path: &str, bare: bool) -> Option<Vec<Column>> {
         let mut columns = Vec::new();
         let hint = if bare {
@@ -559,7 +559,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
         Some(columns)
     }
 
-    /// Like a list of columns, or one of them alone.
+    /// Reads a list of columns, or a single column.
     fn one_or_more_columns(&mut self, node: &Node, path: &str) -> Option<Vec<Column>> {
         let list = Node {
             place: node.place.clone(),
@@ -576,7 +576,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
         )
     }
 
-    /// A column that is named after the last step of its path.
+    /// Creates a column for an expression without a name, named after the last step of its path.
     fn unnamed_column(&mut self, expression: &Text) -> Column {
         let text = &expression.text;
         let of_path = crate::sql::column_name(text).filter(|_| !is_column_name(text));
@@ -729,7 +729,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
     }
 }
 
-/// Advice for an expression that gives its column no name.
+/// The hint for an expression from which no valid column name can be derived.
 fn advice_on_naming(expression: &str) -> String {
     let (parent, key) = expression.rsplit_once('.').unwrap_or(("", expression));
     let is_key = key.contains('-') && key.split('-').all(is_column_name);

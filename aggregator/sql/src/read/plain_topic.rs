@@ -15,7 +15,7 @@ const FIELDS: &[&str] = &[
     "configs",
 ];
 
-/// True if the document sets something of a topic, and nothing of a job. A name alone is more
+/// True if the document has a topic setting and no job field. A document with only a name is more
 /// likely an unfinished job.
 pub(super) fn is_plain_topic(root: &Node) -> bool {
     let Kind::Map(entries) = &root.kind else {

@@ -1,11 +1,11 @@
-//! Advice for what users bring from Prometheus: rule files, and calls of `histogram_quantile`.
+//! Hints for Prometheus users: about rule files, and calls of `histogram_quantile`.
 
 use streamgauge_common::expr::Expr;
 use streamgauge_logical_plan::declaration::{Declaration, Text};
 
 use super::{Kind, Node, Reader};
 
-/// True for rule groups, also in the operator's `PrometheusRule`.
+/// True for a Prometheus rule file, or a `PrometheusRule` of the Prometheus Operator.
 pub(super) fn is_rule_file(root: &Node) -> bool {
     let Kind::Map(entries) = &root.kind else {
         return false;
@@ -16,7 +16,7 @@ pub(super) fn is_rule_file(root: &Node) -> bool {
         })
 }
 
-/// The same for a text that is not parsed, for example because of its size or its aliases.
+/// Like `is_rule_file`, for text that is not parsed, for example due to its size or YAML aliases.
 pub(super) fn resembles_rule_file(text: &str) -> bool {
     let has = |start: &str| text.lines().any(|line| line.starts_with(start));
     !has("topic:") && (has("groups:") || has("kind: PrometheusRule"))
@@ -31,7 +31,8 @@ impl Reader<'_> {
         self.error(place, "", reason, Some(advice.to_owned()));
     }
 
-    /// This is no error, because earlier releases have accepted such calls.
+    /// Warns about `histogram_quantile` calls with a quantile outside 0 to 1. This is not an error,
+    /// because earlier releases accepted them.
     pub(super) fn warn_of_quantiles(&mut self, job: &Declaration) {
         let nested = job.tree.as_ref().map(|plan| plan.root.expressions());
         for expression in nested.as_ref().unwrap_or(&job.expressions) {

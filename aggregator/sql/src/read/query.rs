@@ -1,4 +1,4 @@
-//! Reads what is computed of what, from the YAML fields for it.
+//! Reads a job's query from its YAML fields.
 
 use streamgauge_aggregates::emission::Emission;
 use streamgauge_formats::source::Source;
@@ -10,7 +10,7 @@ use streamgauge_logical_plan::logical::{Additions, LogicalPlan, Scalar};
 use super::{Kind, Mapping, Reader};
 use crate::sql::Settings;
 
-/// The parts of a declaration that an SQL statement can give too.
+/// The parts of a declaration that come either from YAML fields or from an SQL statement.
 #[derive(Default)]
 pub struct Query {
     /// False if an error has made a part unusable.
@@ -29,10 +29,10 @@ pub struct Query {
     pub window: Option<Window>,
     pub aggregate: Vec<Column>,
     pub having: Option<Text>,
-    /// Set if a statement has become a plan. Of the fields above, only `time` and the shape of the
-    /// results are then set.
+    /// Set if a statement was lowered to a plan. Of the fields above, only `time` and the shape of
+    /// the results are then set.
     pub plan: Option<LogicalPlan>,
-    /// The expressions of a statement that the fields above spell.
+    /// The statement's parsed expressions, whose text is in the fields above.
     pub expressions: Vec<Scalar>,
     pub settings: Settings,
     pub additions: Additions,
@@ -44,7 +44,7 @@ impl Reader<'_> {
         let from = from.and_then(|node| self.source(node, None));
         let join = self.find(mapping, "join");
         let Some(join) = join.map_or(Some(Vec::new()), |node| self.joins(node)) else {
-            // Without all names of topics, every expression would seem to have errors.
+            // Stop here: without all topic names, every expression would report spurious errors.
             return Query::default();
         };
         let joins_windows = join.iter().any(|join| join.within == Within::SameWindow);
@@ -115,7 +115,7 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Refuses the fields that mean nothing to a job which writes single records.
+    /// Rejects the fields that have no effect in a job that writes individual records.
     pub(super) fn refuse_beside_records(&mut self, mapping: &Mapping<'_>, query: &Query) {
         if query.plan.is_some() || !query.additions.is_empty() {
             return;
@@ -132,14 +132,14 @@ impl Reader<'_> {
         }
     }
 
-    /// Refuses a duration of lateness. Any job may declare `auto` or `0s`.
+    /// Rejects a non-zero `allowed_lateness`. Any job may declare `auto` or `0s`.
     fn refuse_waiting(&mut self, mapping: &Mapping<'_>, reason: &str) {
         if self.allowed_lateness(mapping).1 > 0 {
             self.refuse_fields(mapping, &["allowed_lateness"], reason);
         }
     }
 
-    /// Refuses the fields that mean nothing to an aggregation without a window.
+    /// Rejects the fields that have no effect in an aggregation without a window.
     pub(super) fn refuse_beside_table(&mut self, mapping: &Mapping<'_>, job: &Declaration) {
         let reason = "has no effect: the aggregation has no window";
         self.refuse_fields(mapping, &["empty"], reason);
@@ -155,10 +155,10 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads `key`: a word for aggregations, columns for all other jobs.
+    /// Reads `key`: `window` or `group` for aggregations, and columns for all other jobs.
     pub(super) fn key(&mut self, mapping: &Mapping<'_>, query: &Query) -> (ResultKey, Vec<Column>) {
         let node = self.find(mapping, "key");
-        // A statement with errors does not say which kind of job it is.
+        // If the statement has errors, the kind of job is unknown, so infer it from the value.
         let has_columns = |node: &&super::Node| {
             query.select.is_some() || !query.is_complete && !matches!(node.kind, Kind::Scalar)
         };

@@ -9,7 +9,7 @@ use streamgauge_logical_plan::declaration::{Declaration, ResultKey, Text, Time, 
 
 use super::{Draft, FIELDS, Kind, Mapping, Node, Reader};
 
-/// The fields that mean something beside `rules`.
+/// The top-level fields allowed in a declaration with `rules`.
 const ALERT_FIELDS: [&str; 10] = [
     "topic",
     "description",
@@ -35,12 +35,12 @@ const RULE_FIELDS: [&str; 10] = [
     "annotations",
 ];
 const SENSITIVITIES: std::ops::RangeInclusive<f64> = 1.0..=20.0;
-/// Names that receivers give the alert's name.
+/// Reserved label names, under which receivers get the alert's name.
 const ALERT_NAMES: [&str; 2] = ["alert", "alertname"];
 /// The longest name of an alert, a label or a receiver, in bytes.
 const NAME_BYTES_MAX: usize = 200;
 
-/// What all declarations begin with.
+/// The fields common to all declarations.
 pub struct Head {
     pub topic: Option<String>,
     pub description: Option<String>,
@@ -118,7 +118,7 @@ impl Reader<'_> {
         self.check_names(&read);
         read.first()?;
         let are_complete = read.len() == nodes.len() && head.topic.is_some() && from.is_some();
-        // What windows and groups there are follows from the source topic's declaration.
+        // Windows and groups are left empty: they come from the source topic's declaration.
         let declaration = Declaration {
             topic: head.topic.unwrap_or_default(),
             format: Default::default(),
@@ -173,8 +173,8 @@ impl Reader<'_> {
         Some(self.draft(declaration, are_complete, mapping.place))
     }
 
-    /// Rules may share a name if a label has another value in each, so that every alert matches
-    /// the labels of only one of them.
+    /// Rejects duplicate alert names. Rules may share a name if some label has a different value in
+    /// each, so that every alert matches the labels of only one rule.
     fn check_names(&mut self, rules: &[Rule]) {
         for (at, rule) in rules.iter().enumerate() {
             let differs = |other: &Rule| {

@@ -1,15 +1,16 @@
-//! The declarations in which a script is stored: one for each topic that it writes.
+//! Converts an SQL script into its stored declarations, one for each topic that it writes.
 
 use streamgauge_logical_plan::declaration::Text;
 use streamgauge_logical_plan::declaration::wording::Form;
 
 use crate::sql;
 
-/// The lines of a declaration before its script, and the spaces before each line of that.
+/// A script's offset in its declaration: the number of preceding lines, and the indentation.
 pub const SCRIPT_MARGIN: (usize, usize) = (2, INDENT);
 const INDENT: usize = 2;
 
-/// A script that ends with a SELECT writes to the topic `name`.
+/// Wraps a script in a declaration for each topic that it writes. A script that ends with a SELECT
+/// writes to the topic `name`.
 pub fn declarations_of_script(written: &str, name: &str) -> Vec<String> {
     let script = written
         .trim_start_matches('\u{feff}')
@@ -19,7 +20,7 @@ pub fn declarations_of_script(written: &str, name: &str) -> Vec<String> {
         .lines()
         .map(|line| format!("{:INDENT$}{line}\n", ""))
         .collect();
-    // Any error in the script is found again in its declaration, with its place.
+    // Ignore errors here: reading the declaration reports them again, with their positions.
     let mut topics = sql::targets(&Text::at_top().with_text(script)).unwrap_or_default();
     if topics.is_empty() {
         topics.push(name.to_owned());
@@ -30,7 +31,8 @@ pub fn declarations_of_script(written: &str, name: &str) -> Vec<String> {
         .collect()
 }
 
-/// Recognizes the declarations of scripts and of `apply -e`, since a broker has only their texts.
+/// Infers from a declaration's text whether it came from a script or from `apply -e`, since a
+/// broker has only that text.
 pub(super) fn form_of(declaration: &str) -> Form {
     match Vec::from_iter(declaration.lines().skip(1).take(2))[..] {
         ["sql: |2", ..] => Form::Script,

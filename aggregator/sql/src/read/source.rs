@@ -1,4 +1,4 @@
-//! Reads how a topic is read: the field `from`, and the same settings of a join.
+//! Reads a source's settings: the field `from`, and the same settings in a join.
 
 use streamgauge_formats::format::OTLP;
 use streamgauge_formats::source::{BadValues, Source, Start};
@@ -8,7 +8,7 @@ use streamgauge_logical_plan::logical::Scan;
 
 use super::{Kind, Mapping, Node, Reader};
 
-/// The fields of `from`, which each join has too.
+/// The fields of `from`, which are also allowed in each join.
 pub(super) const SOURCE_FIELDS: &[&str] = &[
     "topic",
     "as",
@@ -21,7 +21,7 @@ pub(super) const SOURCE_FIELDS: &[&str] = &[
 ];
 
 impl Reader<'_> {
-    /// `read_by_sql` is the topic that an SQL statement reads.
+    /// Reads `from`. `read_by_sql` is the topic that the SQL statement reads, if there is one.
     pub(super) fn source(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Source> {
         let of_yaml: &[&str] = read_by_sql.map_or(&["topic_pattern"], |_| &[]);
         let mapping = self.mapping(node, "from", &[SOURCE_FIELDS, of_yaml].concat())?;
@@ -61,7 +61,7 @@ impl Reader<'_> {
         )
     }
 
-    /// Returns the first topic of a list, and notes the others.
+    /// Reads a list of topics. Returns the first, and stores the others in `additions.topics`.
     fn topics(&mut self, list: &Node) -> Option<String> {
         let mut topics = Vec::new();
         for node in if let Kind::List(nodes) = &list.kind {
@@ -151,7 +151,7 @@ impl Reader<'_> {
     }
 
     fn bad_values(&mut self, mapping: &Mapping<'_>) -> Option<BadValues> {
-        // Everywhere else, YAML's null stands for a field that is left out.
+        // Treat YAML's null as the value `null` here. Elsewhere it means an omitted field.
         let is_null = |(key, node): &(Text, Node)| {
             key.text == "bad_values" && matches!(node.kind, Kind::Null)
         };

@@ -1,4 +1,4 @@
-//! Reads `sql`, and the fields beside a flat statement.
+//! Reads the field `sql`, and the YAML fields that accompany a flat statement.
 
 use streamgauge_common::diagnostic::Diagnostic;
 use streamgauge_formats::source::Source;
@@ -9,7 +9,7 @@ use streamgauge_logical_plan::logical::{NamedScalar, Scalar};
 use super::{Kind, Mapping, Node, Query, Reader, SOURCE_FIELDS};
 use crate::sql::{self, Read};
 
-/// The fields that a statement replaces.
+/// The YAML fields that an SQL statement replaces, and that are rejected together with `sql`.
 const REPLACED: [&str; 8] = [
     "select",
     "where",
@@ -22,7 +22,7 @@ const REPLACED: [&str; 8] = [
 ];
 
 impl Reader<'_> {
-    /// Reads what is computed of what, from an SQL statement.
+    /// Reads a job's query from an SQL statement.
     pub(super) fn statement(
         &mut self,
         mapping: &Mapping<'_>,
@@ -39,7 +39,7 @@ impl Reader<'_> {
         self.lowered(mapping, sql, sql::read(sql, topic, &self.meaning))
     }
 
-    /// Reads the fields beside a statement that has been lowered.
+    /// Builds the query from a lowered statement and the YAML fields that accompany it.
     pub(super) fn lowered(
         &mut self,
         mapping: &Mapping<'_>,
@@ -71,7 +71,7 @@ impl Reader<'_> {
         self.advice_on_sql.extend(advice);
     }
 
-    /// Reads the fields beside a flat statement.
+    /// Builds the query from a flat statement and the YAML fields that accompany it.
     fn flat(&mut self, mapping: &Mapping<'_>, flat: Flat) -> Query {
         let alias = (!flat.joins.is_empty()).then(|| flat.from.alias.clone());
         let from = self.source_of_statement(mapping, flat.from.topic, alias);
@@ -138,7 +138,7 @@ impl Reader<'_> {
         name.and(Some(source))
     }
 
-    /// `of_job` is the job's time field.
+    /// Converts a statement's join. Its time is kept only if it differs from the job's, `of_job`.
     fn joined(&mut self, joined: Joined, of_job: Option<&Text>) -> Join {
         let input = joined.input;
         let time = input
@@ -157,7 +157,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads `join` beside a statement, where it says how the joined topics are read.
+    /// Reads the `join` field that accompanies a statement: the joined topics' source settings.
     fn settings_of_joins(&mut self, node: &Node, joins: &mut [Join], of_job: Option<&Text>) {
         let nodes = match &node.kind {
             Kind::List(nodes) => nodes.as_slice(),
@@ -221,7 +221,8 @@ impl Reader<'_> {
         join.time = Some(time);
     }
 
-    /// Reads `pattern` beside a statement, where it has only the bound on state.
+    /// Reads the `pattern` field that accompanies a statement. It may only set
+    /// `max_partial_matches`.
     pub(super) fn settings_of_pattern(&mut self, node: &Node, pattern: Option<&mut Pattern>) {
         let Some(pattern) = pattern else {
             let reason = "belongs in the statement as MATCH_RECOGNIZE, since 'sql' is given";
@@ -252,7 +253,7 @@ impl Reader<'_> {
             _ => None,
         };
         let of_statement = time_name(field.as_ref());
-        // `$rowtime` stands for whatever time the record has.
+        // A statement that uses `$rowtime` has no time field, and so agrees with any of `TIMES`.
         let agrees = |written: &&str| {
             *written == of_statement
                 || field.is_none() && TIMES.iter().any(|time| time.eq_ignore_ascii_case(written))
@@ -270,7 +271,7 @@ fn time_name(field: Option<&Text>) -> &str {
     field.map_or("record", |field| &field.text)
 }
 
-/// Gives the errors in the parts of a statement the name of its field.
+/// Attributes errors in the parts of a statement, such as `where`, to the field `sql`.
 pub fn name_statement(diagnostics: &mut [Diagnostic]) {
     let is_part = |error: &Diagnostic| {
         let field = error.field.split('.').next().unwrap_or_default();

@@ -7,12 +7,12 @@ use streamgauge_logical_plan::event_time::EventTime;
 
 use super::{Kind, Mapping, Node, Reader};
 
-/// The settings that name a time field and say how it is read.
+/// The settings that name a time field and define how it is parsed.
 const OF_FIELD: [&str; 4] = ["field", "unit", "format", "time_zone"];
 const OF_WATERMARK: [&str; 3] = ["max_out_of_orderness", "idle_timeout", "max_ahead"];
 
 impl Reader<'_> {
-    /// `read_by_sql` is the field by which the windows of an SQL statement go.
+    /// Reads `time`. `read_by_sql` is the time field of the SQL statement's windows, if any.
     pub(super) fn time(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Time> {
         let defaults = Time::default();
         if let Kind::Scalar = node.kind {
@@ -122,7 +122,7 @@ pub(super) fn has_bound(time: &Node) -> bool {
     matches!(&time.kind, Kind::Map(entries) if entries.iter().any(is_bound))
 }
 
-/// Gives the time field of each join those settings of the job that it leaves out.
+/// Fills in the unit, format and time zone that a join's time field omits from the job's.
 pub(super) fn inherit_time(joins: &mut [Join], of_job: &Time) {
     let times = joins.iter_mut().filter_map(|join| join.time.as_mut());
     for time in times.filter(|time| time.field.is_some()) {

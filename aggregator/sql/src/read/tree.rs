@@ -1,4 +1,4 @@
-//! Completes a declaration whose query is a logical plan, and reads the fields that ask for one.
+//! Completes a declaration whose query is a logical plan, and reads the fields that require one.
 
 use streamgauge_common::message::not_in_legacy_state;
 use streamgauge_common::regexp::RegexBudget;
@@ -26,7 +26,7 @@ const CHANGELOGS: [(&str, ChangelogMode); 5] = [
 ];
 
 impl Reader<'_> {
-    /// Reads `changelog` of a source.
+    /// Reads a source's `changelog` field.
     pub(super) fn changelog(&mut self, source: &Mapping<'_>) -> Option<ChangelogMode> {
         let mode = self.choice(source, "changelog", &CHANGELOGS)?;
         if mode != ChangelogMode::Append {
@@ -93,7 +93,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Reads the fields beside a statement that has become a plan.
+    /// Builds the query from a statement's logical plan and the YAML fields that accompany it.
     pub(super) fn planned(
         &mut self,
         mapping: &Mapping<'_>,
@@ -152,8 +152,8 @@ impl Reader<'_> {
         query
     }
 
-    /// Applies `from`, or an entry of `join`, to the topics that it names. `from` need not name
-    /// any.
+    /// Applies `from`, or an entry of `join`, to the scans that it names. A `from` that names none
+    /// applies to all.
     fn settings_of_scans(&mut self, node: &Node, path: &str, root: &mut Relation) {
         let fields = [SOURCE_FIELDS, if path == "join" { &["time"] } else { &[] }].concat();
         let Some(mapping) = self.mapping(node, path, &fields) else {
@@ -219,7 +219,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The job has the greatest delay of all watermarks, unless `time` gives one.
+    /// Builds the job's time settings from `time` and the plan. Unless `time` sets it, the
+    /// out-of-orderness is the greatest delay among the plan's watermarks.
     fn time_of_plan(
         &mut self,
         mapping: &Mapping<'_>,
@@ -257,7 +258,7 @@ impl Reader<'_> {
         Some(time)
     }
 
-    /// A duration after SET, where a number alone is milliseconds and 0 turns the setting off.
+    /// Parses the duration in a SET statement. A bare number is milliseconds; 0 gives `None` (off).
     pub(super) fn setting_ms(&mut self, setting: Option<&Text>) -> Option<i64> {
         let place = setting?;
         let duration_ms = place
@@ -269,7 +270,7 @@ impl Reader<'_> {
         duration_ms.filter(|duration_ms| *duration_ms > 0)
     }
 
-    /// Gives a declaration its plan, if it needs one. Returns false after an error.
+    /// Builds and attaches the declaration's logical plan, if it needs one. Returns false on error.
     pub(super) fn adopt_plan(
         &mut self,
         mapping: &Mapping<'_>,
@@ -302,7 +303,7 @@ impl Reader<'_> {
             }
         };
         let checked = plan.and_then(|mut plan| {
-            // By a clock, no record is late, and `auto` has no effect.
+            // With append or processing time no record is late, so `auto` has no effect.
             let has_auto = job.lateness == DeclaredLateness::Auto || bindings.auto_lateness;
             if revises_rows {
                 plan.bind_and_revise(&bindings)?;
@@ -357,7 +358,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Refuses the fields that mean nothing to this plan.
+    /// Rejects the fields that have no effect on this plan.
     fn check_fields_of_plan(&mut self, mapping: &Mapping<'_>, job: &Declaration, root: &Relation) {
         let all = root.all();
         if !all
@@ -424,7 +425,7 @@ fn check_inputs(plan: &LogicalPlan) -> Result<(), PlanError> {
     }
 }
 
-/// A key of `top.by`, which ASC or DESC may follow.
+/// Parses a key of `top.by`, with an optional ASC or DESC. The default is descending.
 fn greatest_first(key: &Text) -> SortKey {
     let (expression, order) = key.text.trim_end().rsplit_once(' ').unwrap_or_default();
     let is = |word: &str| order.eq_ignore_ascii_case(word);

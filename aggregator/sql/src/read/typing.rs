@@ -1,11 +1,11 @@
-//! Advice for errors whose cause is hard to see in the line: characters that an editor or a web
-//! page has put there, and brackets that YAML takes for its own.
+//! Hints for errors whose cause is hard to see in the line: characters inserted by an editor or a
+//! web page, and brackets that YAML parses as its own syntax.
 
 use streamgauge_logical_plan::declaration::Text;
 
 use super::{Kind, Node};
 
-/// The keys inside `{ }` that were not meant as keys, each with the cause and the remedy.
+/// Finds text inside `{ }` that YAML parsed as a key by mistake, each with its cause and a hint.
 pub(super) fn unintended_keys(node: &Node) -> Vec<(&Text, &'static str, &'static str)> {
     let entries = match &node.kind {
         Kind::Map(entries) => entries,
@@ -43,7 +43,7 @@ pub(super) fn unintended_keys(node: &Node) -> Vec<(&Text, &'static str, &'static
     found.collect()
 }
 
-/// Advice for a syntax error of YAML in a line whose indentation does not follow from those before.
+/// A hint for a YAML syntax error in a line whose indentation does not match the preceding lines.
 pub(super) fn advice_on_indentation(before: &[&str], line: &str) -> Option<String> {
     let indent = |line: &str| line.len() - line.trim_start_matches([' ', '-']).len();
     let mut before = before
@@ -82,7 +82,7 @@ pub(super) fn advice_on_yaml(line: &str) -> Option<String> {
     })
 }
 
-/// Advice for an unknown field that is another word for a `known` one, or belongs in one.
+/// A hint for an unknown field that is a synonym of a `known` field, or belongs inside one.
 pub(super) fn advice_on_field(field: &str, known: &[&str]) -> Option<String> {
     let meant: &[&str] = match field {
         "name" | "job" | "output" => &["alert", "dashboard", "topic"],
@@ -115,7 +115,7 @@ pub(super) fn advice_on_field(field: &str, known: &[&str]) -> Option<String> {
         .then(|| format!("move it, as in {home}: {{ {field}: … }}"))
 }
 
-/// Advice for a syntax error of YAML in a file that leaves a bracket open.
+/// A hint for a YAML syntax error in a file with an unclosed bracket.
 pub(super) fn advice_on_brackets(lines: &[&str]) -> Option<String> {
     let count = |sign| {
         lines
@@ -135,7 +135,7 @@ pub(super) fn advice_on_brackets(lines: &[&str]) -> Option<String> {
     ))
 }
 
-/// Advice for an error without a remedy, in a line with the syntax of another language.
+/// A fallback hint for an error in a line that uses another language's syntax, such as `&&`.
 pub(super) fn advice_on_sql(line: &str) -> Option<String> {
     const SLIPS: [(&str, &str); 6] = [
         ("=<", "write <= instead of =<"),
@@ -155,7 +155,7 @@ pub(super) fn advice_on_sql(line: &str) -> Option<String> {
     Some((*advice).to_owned())
 }
 
-/// Advice for any error in or after this line, which the advice calls `subject`.
+/// A hint about a typographic or invisible character in `line`, which the hint calls `subject`.
 pub(super) fn advice_on_characters(line: &str, subject: &str) -> Option<String> {
     line.chars().find_map(|letter| {
         let (name, remedy) = match letter {
@@ -171,7 +171,7 @@ pub(super) fn advice_on_characters(line: &str, subject: &str) -> Option<String> 
     })
 }
 
-/// The first path such as `labels['app-tier']` or `items[1].price`.
+/// Finds the line's first path with a subscript, such as `labels['app-tier']` or `items[1].price`.
 fn path_with_brackets(line: &str) -> Option<&str> {
     let is_of_path = |letter: char| letter.is_alphanumeric() || "_.".contains(letter);
     let mut brackets = line.match_indices('[').map(|(at, _)| at);

@@ -81,7 +81,7 @@ impl Reader<'_> {
         Some(window)
     }
 
-    /// The `time.time_zone` of a declaration, if its windows take that.
+    /// The declaration's `time.time_zone`, if its state format lets windows inherit that zone.
     pub(super) fn zone_of_job(&self, job: &Mapping<'_>) -> Option<String> {
         self.meaning
             .state_format
@@ -95,7 +95,7 @@ impl Reader<'_> {
         time_zone_name(&zone.place.text)
     }
 
-    /// Gives windows of days, weeks or months the zone of their job, unless they have one.
+    /// Applies the job's time zone to windows of days, weeks or months that have no zone.
     pub(super) fn inherit_zone(&self, job: &Mapping<'_>, window: &mut Window) {
         let zoned = Window {
             time_zone: self.zone_of_job(job),
@@ -109,7 +109,7 @@ impl Reader<'_> {
         }
     }
 
-    /// `Err` if there is no such time zone, which is then among the errors.
+    /// Reads `time_zone`. For an unknown zone, records an error and returns `Err`.
     pub(super) fn time_zone(&mut self, mapping: &Mapping<'_>) -> Result<Option<String>, ()> {
         let Some(text) = self.text(mapping, "time_zone", false) else {
             return Ok(None);
@@ -152,7 +152,7 @@ impl Reader<'_> {
     }
 }
 
-/// A length whose unit is one of the calendar.
+/// The length of `count` calendar units: days, weeks, months or years. `None` for other units.
 fn calendar_length(count: i64, unit: &str) -> Option<Length> {
     Some(match unit {
         "d" | "day" | "days" => Length::Days(count),
@@ -163,7 +163,7 @@ fn calendar_length(count: i64, unit: &str) -> Option<Length> {
     })
 }
 
-/// The field that makes windows impossible, and the reason.
+/// For an invalid window, returns the field at fault and the error message.
 fn why_impossible(window: &Window) -> (&'static str, &'static str) {
     let is_time = |length: Length| matches!(length, Length::Time(_));
     match window.kind {

@@ -7,8 +7,9 @@
 //! GROUP BY shop, TUMBLE(order_time, INTERVAL '1' MINUTE)
 //! ```
 //!
-//! A text goes through three folders in turn: `syntax` parses it, `binder` resolves its names, and
-//! `lower` makes the logical plan. `adhoc` takes the same way, and keeps the final ORDER BY apart.
+//! An SQL text passes through three modules: `syntax` parses it, `binder` resolves its names, and
+//! `lower` builds the logical plan. `adhoc` uses the same steps, but keeps the final ORDER BY
+//! separate.
 
 mod adhoc;
 mod binder;
@@ -33,7 +34,7 @@ pub(crate) use streamgauge_logical_plan::syntax::{
     similar_time_zone, underscored,
 };
 
-/// `topic` is that of the declaration. It chooses among the targets of a script.
+/// Parses, binds and lowers a job's SQL. `topic` selects among the targets of a script.
 pub fn read(sql: &Text, topic: Option<&str>, meaning: &Meaning) -> Result<Read, Refusal> {
     let text = SqlText::of_job(sql, meaning.state_format)?;
     let mut script = text.parse()?;
@@ -43,7 +44,7 @@ pub fn read(sql: &Text, topic: Option<&str>, meaning: &Meaning) -> Result<Read, 
 
 /// The topics that a script inserts into, each once.
 pub(crate) fn targets(sql: &Text) -> Result<Vec<String>, Refusal> {
-    // A stored script of the legacy planner may set a zone that is none.
+    // Retry as legacy, since a stored script of that planner may set an invalid time zone.
     let text = SqlText::of_job(sql, StateFormat::LEVEL_34)
         .or_else(|_| SqlText::of_job(sql, StateFormat::LEGACY));
     text?.parse()?.targets()

@@ -1,40 +1,41 @@
-//! Backlogs: a table need not show each of the values that its rows pass through on the way.
+//! Backlog handling: while a job catches up, a result table may skip intermediate row values.
 //!
 //! Combine marks the batches of a backlog, and aggregates without a window emit their changed rows
-//! only after the next batch without the mark. So merge still depends on its log alone.
+//! only after the next unmarked batch. Merge's output thus still depends only on its log.
 
 use streamgauge_aggregates::emission::Emission;
 
 use super::Combiner;
 
-/// Fewer unread offsets are the usual lag of a live stream.
+/// The number of unread offsets from which lag counts as a backlog.
 const OFFSETS_MIN: u64 = 10_000;
 /// The longest time for which results are held back.
 const HOLD_MS_MAX: u64 = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// See [`Combiner::note_lag`].
+    /// The number of unread source offsets, as last passed to [`Combiner::note_lag`].
     lag: u64,
     hold: Option<Hold>,
 }
 
-/// A hold ends with the records that were unread at its start, however many have followed them.
+/// A period in which results are held back. It ends once the records that were unread at its start
+/// have been read, even if more have arrived.
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     since_ms: i64,
-    /// The sum of the source partitions' offsets at which it ends.
+    /// The hold ends when the sum of the source partitions' next offsets reaches this value.
     to_position: i128,
 }
 
 impl Combiner {
-    /// Says how many offsets of the sources are ready to be read right after the next flush. That
-    /// flush may then hold back the results of a table. A flush without this call releases them.
+    /// Sets the number of source offsets that will still be unread after the next flush. That flush
+    /// may then hold back the results of a table. A flush without this call releases them.
     pub fn note_lag(&mut self, offsets: u64) {
         self.backlog.lag = offsets;
     }
 
-    /// True if merge holds back results after a marked batch.
+    /// True if this job marks backlog batches, after which merge holds back its results.
     pub(super) fn marks_backlogs(&self) -> bool {
         !matches!(self.job.emission, Emission::Every(_))
             && self
@@ -44,7 +45,7 @@ impl Combiner {
                 .is_some_and(|it| it.holds_back_backlogs())
     }
 
-    /// Decides whether the batches of this flush are marked.
+    /// Starts or ends a hold, and returns true if this flush's batches get the backlog mark.
     pub(super) fn is_in_backlog(&mut self, now_ms: i64) -> bool {
         let lag = std::mem::take(&mut self.backlog.lag);
         let offsets = self.sources.values().map(|it| i128::from(it.next_offset));

@@ -8,11 +8,11 @@ use streamgauge_aggregates::partial::SourceRecord;
 use streamgauge_physical_plan::observed::{Observed, Place};
 use streamgauge_protocol::batch::RecordRef;
 
-/// Counters since this combiner was made. After a restart, records may be counted again; they are
-/// never in the results twice.
+/// Counters since this combiner was created. After a restart, records may be counted again, but
+/// they never appear twice in the results.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CombinerCounters {
-    /// Each element of an unnested list counts as one.
+    /// The number of records read. Each element of an unnested list counts as one record.
     pub records_in: u64,
     pub filtered: u64,
     pub late_candidates: u64,
@@ -28,11 +28,11 @@ pub type ByReason = BTreeMap<Cow<'static, str>, BadRecords>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BadRecords {
     pub count: u64,
-    /// The latest of them.
+    /// The most recent record that failed for this reason.
     pub latest: BadRecord,
 }
 
-/// A record that could not be read, as an example for an operator.
+/// An unreadable record, kept as an example for troubleshooting.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BadRecord {
     pub source_partition: i32,
@@ -49,7 +49,7 @@ pub struct BadRecord {
 pub const BAD_VALUE_BYTES_MAX: usize = 200;
 
 impl BadRecord {
-    /// Takes on another record, in the same memory.
+    /// Overwrites this example with `record`, reusing its buffer.
     pub fn replace(&mut self, source_partition: i32, record: &RecordRef<'_>) {
         let value = record.value.unwrap_or_default();
         self.source_partition = source_partition;
@@ -84,8 +84,8 @@ impl From<&SourceRecord> for BadRecord {
 pub const BAD_REASONS_MAX: usize = 64;
 
 impl CombinerCounters {
-    /// The filtered records, without those that had no row, and the rows that a changelog's filter
-    /// has turned into deletions.
+    /// The number of rows that WHERE has excluded: filtered records, except those without a row,
+    /// plus the rows that a changelog's filter has turned into deletions.
     pub fn left_out_by_where(&self) -> u64 {
         let passages = self.observed.passages.iter();
         let of_changelogs = passages.filter(|(place, _)| matches!(place, Place::Changelog(_)));
@@ -94,7 +94,7 @@ impl CombinerCounters {
     }
 }
 
-/// Counts a bad record, and returns the example to replace by it.
+/// Counts an unreadable record, and returns the reason's example for the caller to overwrite.
 pub(super) fn count_bad<'b>(bad: &'b mut ByReason, reason: Cow<'static, str>) -> &'b mut BadRecord {
     let room = bad.len() < BAD_REASONS_MAX || bad.contains_key(&reason);
     let reason = if room { reason } else { "other reasons".into() };

@@ -1,7 +1,7 @@
 //! Keeps the [offset counts](super::offset_counts) of a combiner.
 //!
-//! The fold's own counters give the counts of many records at once. Only a record with several
-//! rows, and one that some internal partition has already, is counted by itself.
+//! Most records are counted in bulk, from the differences of the fold's counters. Only a record
+//! with several rows, or one that some internal partition already has, is counted individually.
 
 use std::ops::Range;
 
@@ -18,15 +18,15 @@ use super::{Combiner, Internal};
 pub(super) struct Counting {
     unreadable: u64,
     pub panes: PaneCounter,
-    /// The records that a pre-aggregator leaves to the job's combiner.
+    /// The number of records that this pre-aggregator has left to the job's combiner.
     pub left_over: u64,
     /// The least `Fold::earliest_ms` so far.
     pub earliest_ms: Option<i64>,
-    /// The part of the counters that is in offset counts, or belongs into none.
+    /// The counter values that are already accounted for: added to offset counts, or excluded.
     settled: Counts,
-    /// The skipped records that are in offset counts.
+    /// The number of skipped records already added to offset counts.
     skipped: u64,
-    /// Set while the rows of one record are folded.
+    /// Set while the rows of a multi-row record are being folded.
     rows: Option<Rows>,
 }
 
@@ -40,7 +40,7 @@ struct Counts {
 #[derive(Debug)]
 struct Rows {
     before: Counts,
-    /// The first row that is in trouble decides for its record.
+    /// The problem of the first unreadable or possibly late row. It classifies the whole record.
     trouble: Option<Trouble>,
 }
 
@@ -51,7 +51,8 @@ enum Trouble {
     MayBeLate(i32),
 }
 
-/// The windows by whose panes a job's records are counted. Sessions have no fixed panes.
+/// The windows whose panes are used to count a job's records. `None` for sessions, which have no
+/// fixed panes.
 pub(crate) fn counted_windows(job: &Plan) -> Option<WindowAssigner> {
     let windows = match job.tree.as_ref() {
         Some(tree) => tree.outermost_windows()?.clone(),
@@ -68,7 +69,7 @@ impl Counting {
         }
     }
 
-    /// The rows that were unreadable, or left to the job's combiner.
+    /// The number of rows that were unreadable, or left to the job's combiner.
     pub fn set_aside(&self) -> u64 {
         self.unreadable + self.left_over
     }
@@ -85,7 +86,7 @@ impl Counts {
 }
 
 impl Internal {
-    /// The offset up to which merge has a source partition, or will have it.
+    /// The end of the offsets of `source` that have been sent to this internal partition.
     fn covered_to(&self, source: i32) -> i64 {
         self.sent
             .get(&source)
@@ -108,8 +109,8 @@ impl Combiner {
         Vec::from_iter(internals.map(|internal| internal.covered_to(source_partition)))
     }
 
-    /// Names the offsets ahead whose records are gone, in ascending order. They count once the
-    /// combiner has passed them. This replaces the offsets that were named before.
+    /// Sets the upcoming offset ranges, in ascending order, whose records no longer exist. They are
+    /// counted as missed once the combiner passes them. Replaces the ranges of an earlier call.
     pub fn expect_missed(&mut self, source_partition: i32, mut missed: Vec<(Range<i64>, Cause)>) {
         let Some(source) = self.sources.get_mut(&source_partition) else {
             return;
@@ -121,7 +122,7 @@ impl Combiner {
         source.missed_ahead = missed;
     }
 
-    /// Sets [`SourceCounts::current_at_ms`], and has it sent even if the partition has no new
+    /// Sets [`SourceCounts::current_at_ms`], which is sent even if the partition has no new
     /// records.
     pub fn note_current(&mut self, source_partition: i32, at_ms: i64) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
@@ -129,7 +130,7 @@ impl Combiner {
         }
     }
 
-    /// Gives each internal partition what was counted since the last flush.
+    /// Adds the counts since the last flush to each internal partition's next batch.
     pub(super) fn distribute_offset_counts(&mut self) {
         self.distribute_panes(|_| true);
         let skipped = self.counters.observed.skipped;
@@ -139,14 +140,15 @@ impl Combiner {
         }
         for (partition, source) in &mut self.sources {
             count_missed(*partition, source, &mut self.internals);
-            // The disorder alone is no reason for a batch, so it waits for the next counts.
+            // Disorder statistics alone do not justify a batch, so they wait for other counts.
             let uncounted = SourceCounts {
                 disorder: source.source_counts.disorder,
                 ..SourceCounts::default()
             };
             if source.source_counts != uncounted {
                 let mut source_counts = std::mem::take(&mut source.source_counts);
-                // A pre-aggregate tells only its watermark, and its record that is furthest ahead.
+                // A pre-aggregate does not report its newest time, so derive that from its
+                // watermark and its record that is furthest ahead.
                 let by_watermark = source
                     .own_watermark()
                     .saturating_add(self.job.max_out_of_orderness_ms + 1);
@@ -165,8 +167,8 @@ impl Combiner {
         }
     }
 
-    /// Gives the counts by pane to the internal partitions that lack their records. The job's
-    /// leader adds up the losses of all, so only the first one gets those.
+    /// Adds the per-pane counts to the internal partitions selected by `lacks_records`. Only the
+    /// first partition gets the losses, since the job's leader sums them over all partitions.
     pub(super) fn distribute_panes(&mut self, lacks_records: impl Fn(&Internal) -> bool) {
         let mut counts = std::mem::take(self.counting.panes.counts());
 
@@ -196,7 +198,7 @@ impl Combiner {
         }
     }
 
-    /// The counts of the records since the last call.
+    /// Returns the counts of the records folded since the last call.
     pub fn settle(&mut self) -> SourceCounts {
         let now = self.counts();
         let new = now.minus(std::mem::replace(&mut self.counting.settled, now));
@@ -208,7 +210,7 @@ impl Combiner {
         }
     }
 
-    /// Counts the last record for those internal partitions that do not have it yet.
+    /// Counts the record just folded, but only for the internal partitions that do not have it yet.
     #[cold]
     pub(super) fn count_covered(&mut self, source: i32, offset: i64) {
         let source_counts = self.settle();
@@ -220,7 +222,8 @@ impl Combiner {
         }
     }
 
-    /// Returns false if an earlier row has decided for the record.
+    /// Counts an unreadable row. Returns false if an earlier row of its record already had a
+    /// problem.
     pub(super) fn count_unreadable(&mut self) -> bool {
         self.counting.unreadable += 1;
         let Some(rows) = &mut self.counting.rows else {
@@ -231,7 +234,7 @@ impl Combiner {
         is_first
     }
 
-    /// Notes a row that goes to an internal partition whole, because it may be late.
+    /// Counts a possibly late row, which is sent to `partition` without pre-aggregation.
     pub(super) fn count_late_candidate(&mut self, source: i32, offset: i64, partition: i32) {
         self.counters.late_candidates += 1;
         let trouble = Trouble::MayBeLate(partition);
@@ -269,7 +272,7 @@ impl Combiner {
     }
 }
 
-/// Counts the missed offsets that the combiner has passed.
+/// Adds the missed offsets that the combiner has passed to the offset counts.
 fn count_missed(partition: i32, source: &mut super::Source, internals: &mut [Internal]) {
     let next_offset = source.next_offset;
     source.missed_ahead.retain_mut(|(offsets, cause)| {

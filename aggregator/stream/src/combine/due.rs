@@ -1,5 +1,5 @@
-//! What a flush would bring. The runtime flushes by it: exactness does not depend on when rows are
-//! passed on, but results do.
+//! Determines whether a flush would produce results. The runtime schedules flushes by this: their
+//! timing does not affect correctness, but does affect when results appear.
 
 use streamgauge_aggregates::emission::Emission;
 use streamgauge_aggregates::watermark::WATERMARK_MIN;
@@ -8,32 +8,32 @@ use super::Combiner;
 use super::flush::crosses_pane_end;
 use super::pending::PendingRows;
 
-/// A flow may have something due in every millisecond. It is told the time in steps of this length.
+/// Round the times that merge awaits up to this step, since a flow may await every millisecond.
 const AWAITED_STEP_MS: i64 = 50;
 
-/// What the next flush brings that somebody waits for.
+/// The effect that the next flush would have on the job's results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Due {
-    /// Nothing but rows and offset ranges for later.
+    /// No results: only rows and offset ranges that are not needed yet.
     Nothing,
-    /// Records for windows that merge may have reported, or the first ones after a quiet time.
+    /// Records for windows that merge may already have emitted, or the first after an idle period.
     Refinement,
-    /// The end of a window.
+    /// A window closes, so merge can emit its results.
     Result,
 }
 
 impl Combiner {
-    /// For flows: takes [`crate::merge::Merger::next_due`] of an internal partition.
+    /// For flows: records an internal partition's [`crate::merge::Merger::next_due`] watermark.
     pub fn note_awaited(&mut self, internal_partition: usize, time: Option<i64>) {
         if let Some(internal) = self.internals.get_mut(internal_partition) {
             internal.awaited = time;
         }
     }
 
-    /// The end of the first window that merge has yet to report, as far as known here; `None` if
-    /// there is none.
+    /// The end of the earliest window that merge has not yet emitted, as far as the combiner knows;
+    /// `None` if there is none.
     pub fn first_end(&self) -> Option<i64> {
-        // The reports of another job are worth waiting for only once.
+        // If the source is another job's results, skip windows that merge was already told to emit.
         let goes_by_reports = self.reported_to().is_some();
         let sent = self.internals.iter().filter_map(|internal| {
             let panes = &internal.open_panes;
@@ -62,7 +62,8 @@ impl Combiner {
             !rows.is_empty() && (rows.keeps_latest() || self.job.emission == Emission::OnChange)
         };
         let (told, mut first_end) = (self.internal_watermark_max, self.first_end());
-        // A sender that is behind revises windows all the time, so these wait for the next flush.
+        // A lagging producer revises closed windows constantly, so only a newly closed window makes
+        // the flush urgent.
         if self.floor.is_some()
             && !self.job.sends_events()
             && first_end.take_if(|end| is_over(*end, told)).is_some()
@@ -71,12 +72,13 @@ impl Combiner {
             return Due::Result;
         }
         match first_end {
-            // Any event may give a result.
+            // Any pending event may produce a result.
             _ if self.job.sends_events() && self.encoded_bytes > 0 => Due::Refinement,
             Some(end) if is_over(end, told) => Due::Refinement,
             Some(end) if is_over(end, reached) => Due::Result,
             _ if self.all_pending().any(changes_results) => Due::Refinement,
-            // The rows of a pre-aggregate are encoded already.
+            // Rows from a pre-aggregate are not in the pending rows, since they are already
+            // encoded.
             _ if self.encoded_bytes > 0 && self.job.emission == Emission::OnChange => {
                 Due::Refinement
             }
@@ -85,8 +87,8 @@ impl Combiner {
         }
     }
 
-    /// True if merge still tells other jobs that all sources are idle, and so that no results are
-    /// to be expected.
+    /// True if a source is active again, but merge still reports to downstream jobs that all
+    /// sources are idle and no results are to be expected.
     fn has_woken(&self) -> bool {
         let mut sent = self
             .internals

@@ -1,16 +1,17 @@
-//! Combine's side of the floor; `merge/floor.rs` explains it.
+//! Combine's handling of the floor, the time up to which results are final. See `merge/floor.rs`.
 //!
-//! The floor changes only right after a flush, so all records of a batch meet the same one.
+//! The floor changes only right after a flush, so the same floor applies to a whole batch.
 
 use super::Combiner;
 
 impl Combiner {
-    /// `None` unless the job [has one](streamgauge_physical_plan::plan::Plan::has_floor).
+    /// The current floor; `None` unless the job [has
+    /// one](streamgauge_physical_plan::plan::Plan::has_floor).
     pub fn floor(&self) -> Option<i64> {
         self.floor
     }
 
-    /// Takes the floor of a merge task. Call this for each, before any record is read.
+    /// Raises the floor to a merge task's floor. Call this for each task before reading any record.
     pub fn restore_floor(&mut self, floor: i64) {
         self.floor = self.floor.map(|known| known.max(floor));
     }
@@ -20,8 +21,8 @@ impl Combiner {
         self.wanted_floor = self.wanted_floor.max(time_ms);
     }
 
-    /// The greatest time that the job which writes the source may pass on. Rules that follow a
-    /// fast clock would take all other groups for silent.
+    /// The upper limit on watermarks accepted from the job that writes the source. Alert rules with
+    /// per-group time would treat all other groups as silent if they followed a fast clock.
     pub fn source_time_max(&self, now_ms: i64) -> i64 {
         if self.has_group_time {
             now_ms
@@ -30,7 +31,7 @@ impl Combiner {
         }
     }
 
-    /// Records of the windows that are closed at the returned time are late.
+    /// The lateness threshold at `watermark`: records are late if their window is closed by then.
     #[inline]
     pub(super) fn late_at(&self, watermark: i64) -> i64 {
         match self.floor {
@@ -41,7 +42,8 @@ impl Combiner {
     }
 
     pub(super) fn advance_floor(&mut self) {
-        // The version lacks the state of earlier windows, so it could only replace them by a part.
+        // Keep the floor above the windows before this version's scope. It lacks their state, so
+        // revising them would replace their results by partial ones.
         let before_scope = self.scope.times.start.saturating_sub(1);
         let wanted = match self.job.keeps_closed_windows() {
             true => self.wanted_floor.max(before_scope),

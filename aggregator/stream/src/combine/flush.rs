@@ -1,4 +1,4 @@
-//! Flushing: when an internal partition gets a batch, and what merge knows afterwards.
+//! Flushing: decides which internal partitions get a batch, and tracks what merge has been sent.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +19,10 @@ impl Combiner {
         self.omits_ranges = true;
     }
 
-    /// A later stage waits for the barriers of all its senders. So in a job with several stages,
-    /// all internal partitions get a batch with the same requests, or none does. So do those of a
-    /// rollup, where an upsert and its removal elsewhere must meet the same watermark.
+    /// Builds the batches of one flush. In a multi-stage job, either all internal partitions get a
+    /// batch, with the same requests, or none does, since a later stage waits for all senders'
+    /// barriers. The same holds for a rollup, where an upsert and its removal from another
+    /// partition must see the same watermark.
     pub(super) fn flush_internals(&mut self, is_backlog: bool, now_ms: i64) -> Vec<PartialBatch> {
         let is_rollup = self
             .job
@@ -55,8 +56,8 @@ impl Combiner {
         batches.into_iter().flatten().collect()
     }
 
-    /// Has each internal partition report at the watermarks at which any of them does. After a
-    /// crash, one may be ahead of this combiner, and the others must not follow it.
+    /// Copies each internal partition's `classified_times` to all others, so that all emit at the
+    /// same watermarks. Times beyond the combiner's watermark, possible after a crash, are dropped.
     fn share_classified_times(&mut self) {
         let all = self.internals.iter().flat_map(|it| &it.classified_times);
         let times = all.flatten().copied().filter(|it| *it <= self.watermark);
@@ -105,7 +106,7 @@ impl Combiner {
         let reaches_awaited = internal
             .awaited
             .is_some_and(|awaited| internal.watermark < awaited && awaited <= self.watermark);
-        // Events change windows when they are released.
+        // Mark the windows as changed when merge will release held events into them.
         internal.open_panes.have_changed |=
             reaches_awaited || report_to.is_some() && internal.awaited.is_some();
         let is_early_due = reports_early
@@ -132,7 +133,7 @@ impl Combiner {
                 continue;
             };
             let state = source.covered_state(self.watermark, unheld);
-            // A watermark that was sent to merge never goes back.
+            // Never send a lower watermark than was sent before.
             let watermark = state.watermark.max(sent.state.watermark);
             let news = source.next_offset > sent.to_offset
                 || watermark > sent.state.watermark
@@ -141,14 +142,15 @@ impl Combiner {
                 || internal.offset_counts.by_source.contains_key(partition);
             let is_behind = source.next_offset < sent.to_offset;
             let is_needed = match is_behind {
-                // Merge has more than was read here. It must still wait for what comes after that.
+                // Merge is ahead of this combiner. Send the range only to end the source's
+                // idleness, so that merge waits for its later records.
                 true => sent.state.idle && !state.idle,
                 false => news || report_to.is_some() || is_early_due || raises_floor,
             };
             has_news |= is_needed;
-            // Unchanged offset ranges count too, because an earlier batch may be lost or refused.
-            // Without them merge would take this one, and close windows that lack those records.
-            // Barriers are compared by the sum of all offset ranges, so that none may be missing.
+            // Include unchanged offset ranges, because an earlier batch may be lost or rejected.
+            // Without them, merge would accept this batch and close windows that lack those
+            // records. Multi-stage jobs need all ranges, since barriers are compared by their sum.
             let is_unknown = internal.unreported.contains(partition) && !has_stages;
             let is_repeated = !(is_unknown || is_behind && state.idle);
             if !is_needed && !is_repeated {
@@ -184,7 +186,7 @@ impl Combiner {
         if !internal.has_data && !due && !has_results && !is_forced {
             return None;
         }
-        // The first batch of a combiner has all offset ranges, so that merge knows who sends them.
+        // A combiner's first batch must list all offset ranges, so that merge records their sender.
         let may_omit = self.omits_ranges && sole && internal.sent_at_ms.is_some();
         let omitted_ranges = may_omit
             .then(|| internal.omit_unchanged(&mut offset_ranges, self.config.combiner_id))
@@ -200,8 +202,8 @@ impl Combiner {
         internal.flushed_offset_counts = std::mem::take(&mut internal.offset_counts);
         let watermark_limit = match sole {
             true => internal.watermark,
-            // The offset ranges of other combiners move merge's watermark as well. No limit is
-            // needed, because records whose windows they could close go to merge whole.
+            // Set no limit, since other combiners' offset ranges also advance merge's watermark.
+            // Records whose windows they could close are sent without pre-aggregation.
             false => i64::MAX,
         };
         let sources = &self.sources;
@@ -214,8 +216,8 @@ impl Combiner {
             internal.watermark = internal.watermark.max(reached);
         }
         if sole {
-            // Merge goes there before it adds these rows, even if the offset ranges do not say so:
-            // a source that was idle then may hold the watermark back again.
+            // Merge advances to `classified_at` before it adds these rows, even if the offset
+            // ranges give less: a source that was idle then may hold the watermark back again.
             internal.watermark = internal.watermark.max(internal.classified_at);
         }
         internal.open_panes.close(internal.watermark);
@@ -230,7 +232,7 @@ impl Combiner {
         }
         self.internal_watermark_max = self.internal_watermark_max.max(internal.watermark);
         let mut builder = std::mem::take(&mut internal.builder);
-        // Two combiners give their flushes the same id only if these have the same effect.
+        // Hash the combiner's state, so that only flushes with the same effect share an id.
         let flush = internal.take_flush(|| {
             let states = self.sources.values().map(|it| it.state);
             let states = Vec::from_iter(states.map(|it| (it.watermark, it.idle)));
@@ -263,8 +265,8 @@ impl Combiner {
 }
 
 impl Internal {
-    /// Removes the offset ranges that repeat what merge has, and returns their checksum. The first
-    /// one stays, since a refusal names an offset range.
+    /// Removes the offset ranges that are unchanged since the last batch, and returns their
+    /// checksum. The first range is kept, since merge needs one to name if it rejects the batch.
     fn omit_unchanged(
         &self,
         offset_ranges: &mut Vec<OffsetRange>,
@@ -293,7 +295,7 @@ impl Internal {
         (!omitted.is_empty()).then(|| checksum_of_ranges(omitted.into_iter()))
     }
 
-    /// Notes that the next batch has a record which has arrived behind this watermark.
+    /// Records that the next batch contains a record that arrived behind `watermark`.
     pub(super) fn note_classified(&mut self, watermark: i64) {
         self.classified_at = self.classified_at.max(watermark);
         if let Some(times) = &mut self.classified_times {
@@ -301,7 +303,8 @@ impl Internal {
         }
     }
 
-    /// `name` gives a text that is the same for all batches of the flush.
+    /// Builds the batch's flush mark, if the job aligns barriers. `name` returns a text for the
+    /// flush id, which must be the same for all batches of the flush.
     fn take_flush(&mut self, name: impl FnOnce() -> String) -> Option<Flush> {
         let classified_at = Vec::from_iter(std::mem::take(self.classified_times.as_mut()?));
         let ends = Vec::from_iter(self.sent.iter().map(|(at, it)| (at, it.to_offset)));
@@ -312,8 +315,8 @@ impl Internal {
     }
 }
 
-/// True if a row of a closed pane can change open windows: the next step of a counter, the zeros of
-/// a new group, or the session that it joins. The open panes do not show that.
+/// True if a row in a closed pane can change open windows, which `open_panes` does not track. It
+/// can alter a counter's next step, add zeros for a new group, or join a session.
 fn revises_later_windows(job: &Plan) -> bool {
     (job.has_floor() || job.allowed_lateness_ms > 0)
         && (job.forget_after_ms.is_some()
@@ -333,8 +336,8 @@ fn as_sent(offset_range: &OffsetRange, combiner_id: i32) -> SourceRange {
     }
 }
 
-/// True if a window ends between the two watermarks. This combiner may have put nothing into it,
-/// but another one may have.
+/// True if a window ends between the two watermarks, even one to which only other combiners have
+/// contributed.
 pub(super) fn crosses_pane_end(assigner: &WindowAssigner, told: i64, now: i64) -> bool {
     if now <= told {
         return false;

@@ -1,13 +1,13 @@
-//! History: the records that are stored when a job begins. If the job declares no bound on
+//! History: the records that already exist when a job starts. If the job declares no bound on
 //! out-of-orderness, none of them is late.
 //!
-//! While a partition has unread history, its watermark stays below the least event time in that.
-//! At first nothing is known of those times, so the watermark does not move at all. That costs
-//! only the state of the windows that stay open. Before a flush would make that state large, the
-//! runtime makes a [time scan](super::time_scan) of the unread history. From then on the watermark
-//! follows the records as usual, but stops below each one that is out of order until that is read.
+//! While a partition has unread history, its watermark stays below that history's least event time.
+//! At first those times are unknown, so the watermark does not advance at all. The only cost is the
+//! state of the windows that stay open. Before a flush would make that state large, the runtime
+//! runs a [time scan](super::time_scan) of the unread history. From then on the watermark advances
+//! as usual, but stays below each out-of-order record until that record is read.
 //!
-//! Merge knows nothing of this: it sees only the watermarks in the offset ranges.
+//! Merge is not involved: it only receives the watermarks in the offset ranges.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -24,19 +24,20 @@ use super::{Combiner, Source};
 const HELD_BYTES_MAX: usize = 128 << 20;
 /// An upper bound on merge's memory for a group in a pane, without its key and accumulators.
 const ROW_BYTES: usize = 256;
-/// The held state may take this part of each limit.
+/// State held open for history may use up to `1 / LIMIT_PARTS` of each job limit.
 const LIMIT_PARTS: usize = 4;
-/// When the windows of a nested query close together, the operators above get all their rows.
+/// A further divisor for nested queries, where windows that close together pass all their rows to
+/// the operators above at once.
 const NESTED_PARTS: usize = 8;
-/// A job with a floor keeps so many windows open for large history, and revises earlier ones.
+/// With large history, a job with a floor holds this many windows open, and revises earlier ones.
 const HELD_WINDOWS_MAX: i64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The sum of [`Combiner::pending_bytes`] over all flushes.
     pub flushed_bytes: usize,
-    /// True if open windows are not reported while the watermark is held back. Jobs downstream
-    /// would take the results of earlier windows for late ones.
+    /// True to suppress early results of open windows while history holds the watermark back.
+    /// Downstream jobs would otherwise treat the results of earlier windows as late.
     defers_reports: bool,
 }
 
@@ -44,14 +45,14 @@ pub(super) struct History {
 #[derive(Debug)]
 pub(super) struct Hold {
     pub to_offset: i64,
-    /// The watermark that the partition would have otherwise.
+    /// The watermark that the partition would have if its history did not hold it back.
     watermark: i64,
-    /// `None` until the time scan.
+    /// The watermark limits that the time scan has found, in offset order. `None` before the scan.
     watermark_holds: Option<VecDeque<WatermarkHold>>,
 }
 
 impl Source {
-    /// The watermark by the records that were read.
+    /// The watermark derived from the records read, ignoring any hold for unread history.
     pub(super) fn own_watermark(&self) -> i64 {
         let hold = self.hold.as_ref();
         hold.map_or(self.state.watermark, |hold| hold.watermark)
@@ -78,7 +79,7 @@ impl Source {
 }
 
 impl Combiner {
-    /// Lets the watermark go on, since no record of the partition before `offset` is left to read.
+    /// Releases the watermark holds of the history before `offset`, all of which has been read.
     pub(super) fn pass_history(&mut self, source_partition: i32, offset: i64) {
         let Some(source) = self.sources.get_mut(&source_partition) else {
             return;
@@ -98,7 +99,8 @@ impl Combiner {
         self.advance_watermark_of_job();
     }
 
-    /// Call this if a partition ends before its history does.
+    /// Releases all of a partition's watermark holds, for example if its log ends before its
+    /// history.
     pub fn end_history(&mut self, source_partition: i32) {
         self.pass_history(source_partition, i64::MAX);
     }
@@ -115,16 +117,16 @@ impl Combiner {
         source.map_or(WATERMARK_MIN, |source| source.newest_ms)
     }
 
-    /// True if open windows must not be reported now.
+    /// True while early results of open windows are suppressed because of unread history.
     pub(super) fn defers_reports(&self) -> bool {
         self.history.defers_reports && self.sources.values().any(|it| it.ceiling() < i64::MAX)
     }
 }
 
 impl Combiner {
-    /// Says that the records of a partition before `to_offset` were stored when the job began. Call
-    /// this before it is read, and after [`Combiner::set_disorder`]. It has no effect unless the
-    /// plan [holds its history](Plan::holds_history).
+    /// Marks a partition's records before `to_offset` as history. Call this before reading the
+    /// partition, and after [`Combiner::set_disorder`]. It has no effect unless the plan [holds its
+    /// history](Plan::holds_history).
     pub fn set_history(&mut self, source_partition: i32, to_offset: i64) {
         let (plan, to_offset) = (&self.job, to_offset.min(self.end_offset(source_partition)));
         let inputs = plan.inputs();
@@ -145,7 +147,7 @@ impl Combiner {
         }
     }
 
-    /// The partitions whose unread history has had no time scan.
+    /// The partitions whose unread history has not had a time scan yet.
     pub fn unscanned(&self) -> Vec<i32> {
         let lacks_time_scan = |it: &Source| {
             it.hold
@@ -156,16 +158,17 @@ impl Combiner {
         sources.map(|(partition, _)| *partition).collect()
     }
 
-    /// True if, without a time scan, the next flush could take the state near one of these limits.
-    /// `is_resumed` says that an earlier combiner has sent a part of the history.
+    /// True if, without a time scan, the next flush could bring the state close to `limits`.
+    /// `is_resumed` means that an earlier combiner has already sent part of the history.
     pub fn needs_time_scan(&self, limits: Limits, is_resumed: bool) -> bool {
         let plan = &self.job;
         plan.frees_state_by_watermark()
             && (is_resumed || !plan.keeps_only_partials() || self.may_not_fit(limits))
     }
 
-    /// Stops holding back the watermark for history that is far out of order and may not fit, if
-    /// the job can revise its windows instead. Call this after the time scans, before a flush.
+    /// Releases the watermark holds of history that is far out of order, if its state may exceed
+    /// `limits` and the job can revise windows instead. Call this after the time scans, before a
+    /// flush.
     pub fn release_history(&mut self, limits: Limits) {
         let Some(windows) = self
             .job
@@ -186,7 +189,7 @@ impl Combiner {
         }
     }
 
-    /// True if the state could be near a limit, had no window closed so far.
+    /// True if the estimated state size is close to a limit, assuming that no window has closed.
     fn may_not_fit(&self, limits: Limits) -> bool {
         let pending: usize = self.all_pending().map(PendingRows::len).sum();
         let rows = pending.saturating_add(self.counters.rows_out as usize);
@@ -209,7 +212,7 @@ impl Combiner {
         TimeScan::new(&self.job, watermark.saturating_add(1))
     }
 
-    /// Takes the time scan of all the unread history of a partition.
+    /// Applies a completed time scan, which must cover all of the partition's unread history.
     pub fn end_time_scan(&mut self, source_partition: i32, time_scan: TimeScan) {
         if let Some(source) = self.sources.get_mut(&source_partition)
             && let Some(hold) = &mut source.hold
@@ -220,8 +223,8 @@ impl Combiner {
         }
     }
 
-    /// Takes a time scan of the history that earlier combiners have read. Their offset ranges do
-    /// not say how late its times are.
+    /// Raises a partition's watermark from a time scan of the history that earlier combiners have
+    /// read, since their offset ranges do not show its latest event time.
     pub fn recall(&mut self, source_partition: i32, time_scan: &TimeScan) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             let mut state = SourceWatermark::NEW;

@@ -5,10 +5,10 @@
 //! clock would otherwise hold all windows open.
 //!
 //! **The grace period.** A producer's batches for different partitions arrive one after the other.
-//! If the first one moved the watermark alone, the records in the others would be late, although
-//! the producer sent all in order. So an idle partition lets the watermark go only as far as the
-//! other partitions had come a grace period ago. This holds at all times, because a burst may also
-//! begin while some partitions are active, or just before one becomes idle.
+//! If the first one alone advanced the watermark, the records in the others would be late, although
+//! the producer sent them all in order. So an idle partition lets the watermark advance only to
+//! where the other partitions were a grace period ago. This always applies, because a burst may
+//! also begin while some partitions are active, or just before one becomes idle.
 //!
 //! A record that arrives within the grace period after a later one is therefore classified as if
 //! its partition had never been idle. A job without idle partitions does not wait at all.
@@ -16,8 +16,8 @@
 //! **Mirrors.** A copy of another cluster's partition may lack records that the original has. Its
 //! idle timeout and grace period end only when the copy is known to be complete up to that time.
 //!
-//! Merge knows nothing of this. While an idle partition holds the watermark back, its offset ranges
-//! show it as active, with the combiner's watermark.
+//! Merge is not involved. While an idle partition holds the watermark back, its offset ranges show
+//! it as active, with the combiner's watermark.
 
 use std::collections::VecDeque;
 
@@ -33,23 +33,23 @@ const GRACE_MS: i64 = 1_000;
 /// may pass until each partition has had one. This is the Java client's request timeout.
 const BACKLOG_GRACE_MS: i64 = 30_000;
 
-/// A backlog has at least this many records within the usual grace period, and moves the watermark
-/// by more than both grace periods together.
+/// A burst counts as a backlog if it has at least this many records within the usual grace period,
+/// and advances the watermark by more than both grace periods together.
 const BACKLOG_RECORDS_MIN: u64 = 1_000;
 
 /// The resolution of grace periods. It bounds the number of [`Advance`]s to about 600.
 const STEP_MS: i64 = 50;
 
-/// The greatest watermark of all source partitions, now and a grace period ago.
+/// Tracks the greatest watermark of all source partitions, both currently and a grace period ago.
 #[derive(Debug)]
 pub(super) struct Grace {
-    /// Neither period is longer than the idle timeout.
+    /// The usual grace period. Like `backlog_ms`, it is capped at the idle timeout.
     usual_ms: i64,
     backlog_ms: i64,
     greatest: i64,
-    /// The advances whose grace period is not over, the oldest first.
+    /// The watermark advances that are still in their grace period, oldest first.
     waiting: VecDeque<Advance>,
-    /// The latest advance whose grace period is over.
+    /// The latest watermark advance whose grace period has ended.
     released: Advance,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Grace {
 struct Advance {
     at_ms: i64,
     watermark: i64,
-    /// The number of records that the combiner had read by then.
+    /// The number of records that the combiner had read at `at_ms`.
     records: u64,
     is_backlog: bool,
 }
@@ -79,15 +79,16 @@ impl Grace {
         }
     }
 
-    /// Takes a partition's watermark. Its grace period begins with the next [`Grace::update`].
+    /// Records a partition's watermark. Its grace period begins with the next [`Grace::update`].
     pub fn raise(&mut self, watermark: i64) {
         self.greatest = self.greatest.max(watermark);
     }
 
-    /// Begins the grace period of what was raised, and ends those that are over.
+    /// Starts the grace period of the greatest watermark, and releases the advances whose period is
+    /// over.
     pub fn update(&mut self, records: u64, now_ms: i64) {
         let at_ms = now_ms.saturating_add((STEP_MS - now_ms.rem_euclid(STEP_MS)) % STEP_MS);
-        // A later advance is from before the clock was set back.
+        // Drop advances that lie in the future because the clock was set back.
         while self
             .waiting
             .pop_back_if(|last| last.at_ms > at_ms)
@@ -122,7 +123,7 @@ impl Grace {
         }))
     }
 
-    /// True if a backlog came in the usual grace period of the oldest waiting advance.
+    /// True if a backlog arrived within the usual grace period of the oldest waiting advance.
     fn begins_with_backlog(&self) -> bool {
         let Some(first) = self.waiting.front() else {
             return false;
@@ -138,9 +139,9 @@ impl Grace {
 }
 
 impl Source {
-    /// Lets the job's watermark pass `watermark`, once the partition is complete up to now.
+    /// Raises `idle_to` to `watermark`, once the partition is known to be complete up to `now_ms`.
     fn release(&mut self, watermark: i64, now_ms: i64) {
-        // A later time is from before the clock was set back.
+        // Discard a pending release that lies in the future because the clock was set back.
         let earlier = self
             .next_idle_to
             .take()
@@ -154,8 +155,9 @@ impl Source {
         }
     }
 
-    /// Makes the job's watermark wait for that of a table, as long as that advances. A table whose
-    /// rows are written again and again with their old times would otherwise stop the job for ever.
+    /// Makes the job's watermark wait for a table's watermark, but only while that advances.
+    /// Otherwise, a table whose rows are rewritten with their old times would stall the job for
+    /// ever.
     pub(super) fn expect_versions_after(&mut self, watermark: i64, now_ms: i64) {
         if watermark > self.versions_to {
             self.versions_to = watermark;
@@ -163,7 +165,7 @@ impl Source {
         }
     }
 
-    /// The time up to which a table is taken to have all its versions.
+    /// The time up to which a table is assumed to have received all its row versions.
     pub(super) fn versions_max(&self) -> i64 {
         match self.expects_versions {
             true => self.versions_to.max(self.state.watermark),
@@ -179,8 +181,8 @@ impl Source {
         }
     }
 
-    /// The state for the partition's offset ranges. `watermark` is the combiner's; for `unheld`,
-    /// see [`Combiner::unheld_watermark`].
+    /// The watermark and idle flag to send in the partition's offset ranges. `watermark` is the
+    /// combiner's; for `unheld`, see [`Combiner::unheld_watermark`].
     pub(super) fn covered_state(&self, watermark: i64, unheld: i64) -> SourceWatermark {
         match self.state.idle && self.watermark_max() < unheld {
             true => SourceWatermark {
@@ -193,8 +195,8 @@ impl Source {
 }
 
 impl Combiner {
-    /// Call this when the partition has unread records. From then on it holds back the watermark
-    /// again: otherwise records of other partitions, read first, could make its records late.
+    /// Marks a partition as active because it has unread records. It then holds back the watermark
+    /// again, so that reading other partitions first cannot make its records late.
     pub fn has_unread(&mut self, source_partition: i32) -> Result<(), CombineError> {
         let source = assigned(&mut self.sources, source_partition)?;
         source.state.idle = false;
@@ -202,8 +204,8 @@ impl Combiner {
         Ok(())
     }
 
-    /// Call this when records are on their way to the partition, although none may be there yet. It
-    /// holds back the watermark for at least the idle timeout.
+    /// Marks a partition as active because records are about to arrive. It then holds back the
+    /// watermark for at least the idle timeout.
     pub fn expect_records(
         &mut self,
         source_partition: i32,
@@ -216,8 +218,8 @@ impl Combiner {
         Ok(())
     }
 
-    /// Call this again and again while all records of the partition have been read. After the idle
-    /// timeout, each call lets the watermark pass what the others had a grace period ago.
+    /// Call this repeatedly while the partition is fully read. After the idle timeout, each call
+    /// lets the watermark advance to where the other partitions were a grace period ago.
     pub fn caught_up(&mut self, source_partition: i32, now_ms: i64) -> Result<(), CombineError> {
         self.all_caught_up(&[source_partition], now_ms)
     }
@@ -237,8 +239,8 @@ impl Combiner {
         Ok(())
     }
 
-    /// Call this when a read has reached the end of a stream's partition. Unlike
-    /// [`Combiner::caught_up`], it never makes the partition idle.
+    /// Marks a stream partition as read to its end. Unlike [`Combiner::caught_up`], this never
+    /// makes the partition idle.
     pub fn note_end(&mut self, source_partition: i32) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             source.is_caught_up = source.hold.is_none();
@@ -253,7 +255,8 @@ impl Combiner {
         self.is_sole() && self.sources.iter().all(is_current)
     }
 
-    /// Returns true if the partition is idle.
+    /// Marks a fully read partition as idle if it is a table or has timed out, and then returns
+    /// true.
     fn update_idleness(
         &mut self,
         source_partition: i32,
@@ -279,14 +282,14 @@ impl Combiner {
         Ok(is_table || has_timed_out)
     }
 
-    /// For a mirror: its log has all records that the source had at this time. `i64::MAX` says that
-    /// the partition is no mirror.
+    /// Records that a mirror's log has all records that its source had at `time_ms`. `i64::MAX`
+    /// means that the partition is not a mirror.
     pub fn set_complete_at(&mut self, source_partition: i32, time_ms: i64) {
         let Some(source) = self.sources.get_mut(&source_partition) else {
             return;
         };
         if self.job.is_table(source_partition) {
-            // Rows may be on their way, so a mirrored table holds back the watermark too.
+            // A mirrored table also holds back the watermark, since rows may still be in transit.
             source.idle_to = match (time_ms, source.idle_to) {
                 (i64::MAX, _) => i64::MAX,
                 (_, i64::MAX) => self.watermark,
@@ -296,7 +299,8 @@ impl Combiner {
         source.complete_at_ms = time_ms;
     }
 
-    /// Call this when the logs of mirrored tables have all rows that preceded the records read.
+    /// Lets the watermark advance past mirrored tables. Call this when their logs have all rows
+    /// that preceded the records read so far.
     pub fn release_tables(&mut self) {
         for (partition, source) in &mut self.sources {
             if self.job.is_table(*partition) {
@@ -325,19 +329,21 @@ impl Combiner {
         self.grace.next_release_ms().filter(|_| waits)
     }
 
-    /// The first value of [`Source::idle_to`]. After a restart, a partition that merge knows as
-    /// idle gets the whole idle timeout again: its producers may be looking for a new leader.
+    /// The initial value of [`Source::idle_to`]. After a restart, a partition that was idle in
+    /// merge gets the whole idle timeout again, since its producers may be looking for a new
+    /// leader.
     pub(super) fn first_idle_to(&self, source_partition: i32) -> i64 {
         if self.job.is_table(source_partition) || self.job.idle_timeout_ms().is_none() {
             return i64::MAX;
         }
-        // An internal partition that has missed a batch may still need the records before it.
+        // Use the minimum: an internal partition that missed a batch may still need earlier
+        // records.
         let reached = self.internals.iter().map(|internal| internal.watermark);
         reached.min().unwrap_or(WATERMARK_MIN)
     }
 
-    /// The watermark that offset ranges would give an internal partition without grace periods.
-    /// After a crash, it may have records that this combiner has yet to read again.
+    /// The watermark that offset ranges would give `internal` without grace periods. It includes
+    /// the ranges already sent, which after a crash may be ahead of this combiner.
     pub(super) fn unheld_watermark(&self, internal: &Internal) -> i64 {
         let states = self.sources.iter().map(|(partition, source)| {
             let mut state = source.state;

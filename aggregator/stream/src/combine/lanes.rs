@@ -1,5 +1,5 @@
-//! A tree may have several aggregates that take partials. Each has its own pending rows, its
-//! *lane*. The lane of the partition that is being read is in the combiner's own fields.
+//! A tree may have several pre-aggregated aggregates. Each has its own pending rows, its *lane*.
+//! The active lane, for the partition being read, is stored in the combiner's own fields.
 
 use std::collections::BTreeMap;
 use std::mem::swap;
@@ -12,11 +12,11 @@ use super::Combiner;
 use super::fold::known_rows::KnownRows;
 use super::pending::PendingRows;
 
-/// The other lanes, by their tags.
+/// The inactive lanes, keyed by their aggregates' tags.
 #[derive(Debug, Default)]
 pub(super) struct Lanes {
     parked: BTreeMap<u8, Lane>,
-    /// The memory of their rows.
+    /// The memory used by the pending rows of the inactive lanes.
     pub bytes: usize,
 }
 
@@ -28,7 +28,7 @@ struct Lane {
 }
 
 impl Combiner {
-    /// Makes the lane of a tagged aggregate the present one.
+    /// Makes the lane of `partials` the active one, and parks the previous lane.
     pub(super) fn turn_to(&mut self, partials: &Partials) {
         if partials.tag == self.pending.tag() {
             return;
@@ -88,9 +88,11 @@ impl Combiner {
                     .builder
                     .add_row(time, order, pane.span, group, accumulators);
                 let watched = match assigner {
-                    // Merge says when the results of a tree are due.
+                    // Do not track a tagged aggregate's panes: merge reports when its results are
+                    // due.
                     _ if is_tagged => None,
-                    // There are too many sessions to watch each of them.
+                    // Track coarser panes for sessions, since there are too many to track
+                    // individually.
                     WindowAssigner::Session(sessions) => sessions.watched(pane.span),
                     _ => Some(*pane),
                 };
@@ -112,12 +114,12 @@ impl Combiner {
     }
 }
 
-/// A flush needs so many rows to show that groups do not recur.
+/// The minimum number of rows in a flush for concluding that groups do not repeat.
 const ROWS_MIN: usize = 8_000;
-/// For each row of the flush that showed no gain, so many records bypass the pending rows.
+/// After a flush in which pre-aggregation saved little, this many records per row bypass it.
 const RECORDS_PER_ROW: usize = 32;
 
-/// The number of records that bypass the pending rows after a flush.
+/// How many records bypass pre-aggregation after a flush that folded `records` into `rows`.
 pub(crate) fn records_to_bypass(rows: usize, records: u64) -> usize {
     let saves_little = records <= (rows + rows / 8) as u64;
     if rows >= ROWS_MIN && saves_little {

@@ -1,13 +1,14 @@
-//! Tracks the groups whose records arrive but give no row: late, unreadable or ahead of the clock.
+//! Tracks groups whose records arrive but are lost: late, unreadable or ahead of the clock.
 //!
-//! The runtime publishes them before each flush, and the jobs downstream inherit them with this
-//! job's time. So rules know of a loss before they evaluate the window that it has left empty. They
-//! store what they know in their batches; nothing here needs to survive a restart.
+//! The runtime publishes these groups before each flush, and downstream jobs inherit them together
+//! with this job's time. So alert rules learn of a loss before they evaluate the window that it
+//! left empty. The rules store the losses in their own batches; nothing here needs to survive a
+//! restart.
 //!
-//! The sender of an unparsable record is told by its key, or else by its first words without
-//! numbers, so records with ever new keys or words can fill the places for senders. A rise in the
-//! rate of losses is no sign of a further sender: noise and backlogs would then keep the alerts of
-//! groups that have stopped.
+//! The sender of an unparsable record is identified by its key, or else by the first words of its
+//! value, ignoring numbers. Records with ever-changing keys or words can therefore fill the sender
+//! table. A higher loss rate is not taken as evidence of another sender, since noise and backlogs
+//! would then keep the alerts of stopped groups active.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -21,75 +22,75 @@ use streamgauge_protocol::batch::RecordRef;
 
 use super::Combiner;
 
-/// The losses of further or larger groups count as unattributed.
+/// The most groups tracked. Losses of additional or oversized groups count as unattributed.
 const GROUPS_MAX: usize = 1_000;
 const GROUP_BYTES_MAX: usize = 512;
 const UNATTRIBUTED_MAX: usize = 16;
 const SENDERS_MAX: usize = 64;
 const SENDER_WORDS_MAX: usize = 32;
-/// For how long a group must lose every record, and so how long a gap in its losses may be.
+/// How long a group must lose every record to be blind. Also the longest gap between its losses.
 const BLIND_MS: i64 = Cause::LostGroup.threshold().over_ms;
-/// A streak ends after this time and two windows without a loss.
+/// A streak of losses expires after this time plus two window steps without a loss.
 const STREAK_GAP_MS: i64 = 300_000;
-/// Rows that wait longer than this for the clock count as lost.
+/// Rows whose pane is further ahead of the clock than this count as lost.
 const AHEAD_MS_MAX: i64 = 300_000;
 
-/// A group as the jobs downstream get it.
+/// A group with lost records, as published to downstream jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostGroup {
-    /// A JSON object. `None` for the records whose group is unknown.
+    /// The group's columns as a JSON object. `None` for records whose group is unknown.
     columns: Option<String>,
-    /// True for those of one sender among them; see [`sender_of`].
+    /// True if this entry covers one sender's records of unknown group; see [`sender_of`].
     #[serde(default)]
     is_sender: bool,
-    /// The job's event time at the first loss and at the last.
+    /// The job's event time at the first loss. `to_ms` is the time of the last loss.
     from_ms: i64,
     to_ms: i64,
 }
 
-/// A group that has lost every record for a while.
+/// A group that has lost every record for at least `BLIND_MS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlindGroup {
-    /// A JSON object.
+    /// The group's columns as a JSON object.
     pub columns: String,
     pub late: u64,
-    /// These include the records that are too far ahead.
+    /// The number of unreadable records, including those too far ahead of the clock.
     pub unreadable: u64,
 }
 
 #[derive(Debug)]
 struct Losses {
     group: LostGroup,
-    /// Since the group's last row, by the broker's clock.
+    /// The consecutive losses since the group's last row, timed by the broker's clock.
     streak: Streak,
-    /// The late records among them.
+    /// The number of late records in `streak`.
     late: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct LostGroups {
-    /// The clock when tracking began. `None` turns it off.
+    /// The wall-clock time at which tracking began. `None` if tracking is off.
     since_ms: Option<i64>,
     by_group: BTreeMap<Vec<u8>, Losses>,
     unattributed: Option<Losses>,
-    /// The unattributed losses again, so that those of one sender do not hide the next.
+    /// The unattributed losses split by sender, so that one sender's losses do not hide another's.
     by_sender: BTreeMap<u64, Losses>,
-    /// The event time at which the job has resumed.
+    /// The event time at which the job resumed after its restart.
     resumed_at_ms: Option<i64>,
-    /// See [`Combiner::assume_earlier_losses`].
+    /// An open-ended loss that is assumed after a restart. See [`Combiner::assume_earlier_losses`].
     assumed: Option<LostGroup>,
-    /// By input.
+    /// The lost groups inherited from upstream jobs, keyed by input.
     inherited: BTreeMap<usize, Vec<LostGroup>>,
-    /// For rules.
+    /// In a job with alert rules: the losses to attach to its batches.
     pub mark: Option<LossMark>,
 }
 
-/// A record that gives no row.
+/// A record that was lost instead of contributing to a result row.
 #[derive(Clone, Copy)]
 pub(super) struct Lost<'g> {
-    /// `None` for a row that waits for the clock, but not for long.
+    /// `None` for a row that is only slightly ahead of the clock, and does not count as a failure.
     pub cause: Option<Loss>,
-    /// With the source partition.
+    /// The record's source partition and encoded group, if the group is known.
     pub group: Option<(i32, &'g [u8])>,
     pub sender: Option<u64>,
     /// The newest event time of the job.
@@ -97,8 +98,8 @@ pub(super) struct Lost<'g> {
     pub now_ms: i64,
 }
 
-/// Tells the senders of unparsable records apart: by the key, or else by the words of the value.
-/// Numbers and times are left out, since they change from record to record.
+/// Identifies the sender of an unparsable record by a hash of its key, or else of the words in its
+/// value. Numbers and times are ignored, since they change from record to record.
 pub(super) fn sender_of(record: &RecordRef<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
     match record.key.filter(|it| !it.is_empty()) {
@@ -119,7 +120,8 @@ impl Losses {
     fn add(&mut self, lost: Lost<'_>, step_ms: i64) {
         self.streak.fail(lost.cause.is_some().into(), lost.now_ms);
         self.late += u64::from(matches!(lost.cause, Some(Loss::Late)));
-        // If all records are lost, event time stands still, and the clock ends the windows.
+        // For a live stream, extend the loss to the clock time: if all records are lost, event time
+        // stalls and windows end by the clock.
         let is_live = self.streak.duration_ms() >= SLACK_MS
             || lost.now_ms.saturating_sub(lost.time_ms) <= step_ms.saturating_mul(2) + SLACK_MS;
         let clock_ms = if is_live { lost.now_ms } else { i64::MIN };
@@ -128,7 +130,7 @@ impl Losses {
 }
 
 impl Combiner {
-    /// Begins to track lost groups.
+    /// Enables the tracking of lost groups, or in a job with alert rules, the loss mark.
     pub fn track_losses(&mut self, now_ms: i64) {
         match self.job.rules.as_ref() {
             Some(_) => _ = self.lost.mark.get_or_insert_default(),
@@ -136,7 +138,7 @@ impl Combiner {
         }
     }
 
-    /// Notes that merge has just lost records.
+    /// Records that merge has just lost records, as a loss without a known group.
     pub fn note_lost_in_merge(&mut self, now_ms: i64) {
         let (cause, time_ms) = (Some(Loss::Unreadable), self.newest_of_all_ms());
         self.note_lost(Lost {
@@ -148,7 +150,8 @@ impl Combiner {
         });
     }
 
-    /// While this is set, the groups that were blind before the job's restart stay blind.
+    /// While `is_assumed`, publishes an open-ended loss, so that groups that were blind before the
+    /// job's restart stay blind.
     pub fn assume_earlier_losses(&mut self, is_assumed: bool, now_ms: i64) {
         let time_ms = self.internal_watermark_max.min(now_ms);
         let from_ms = *self.lost.resumed_at_ms.get_or_insert(time_ms);
@@ -160,7 +163,7 @@ impl Combiner {
         });
     }
 
-    /// The job's own lost groups, and then the inherited ones.
+    /// The job's own lost groups, followed by those inherited from upstream jobs.
     pub fn lost_groups(&self) -> Vec<&LostGroup> {
         let own = self
             .lost
@@ -175,7 +178,8 @@ impl Combiner {
         all.take(2 * GROUPS_MAX).collect()
     }
 
-    /// `None` while none is known, but a group from before the job's start may still be blind.
+    /// The groups that are currently blind. `None` if there are none so far, but tracking began too
+    /// recently to rule out a group that was already blind.
     pub fn blind_groups(&self, now_ms: i64) -> Option<Vec<BlindGroup>> {
         let streaks = || (self.lost.by_group.values()).filter(|it| it.streak.failures > 0);
         let is_blind = |it: &&Losses| it.streak.is_blind(Cause::LostGroup);
@@ -212,7 +216,7 @@ impl Combiner {
             by_sender,
             ..
         } = &mut self.lost;
-        // A loss that was there when tracking began has no known beginning.
+        // A loss seen right after tracking began may be older, so its start is unknown.
         let from_ms = if lost.now_ms - since_ms > SLACK_MS {
             self.watermark
         } else {
@@ -239,12 +243,14 @@ impl Combiner {
         if let Some(losses) = lost.group.and_then(|(_, group)| by_group.get_mut(group)) {
             losses.add(lost, step_ms);
         } else if lost.cause.is_some() {
-            // No row ends this streak, and an earlier stray record must not hide its beginning.
+            // Restart the unattributed streak after a gap: no row ever ends it, and an earlier
+            // stray record must not mask the start of a new fault.
             let gap_ms = BLIND_MS.saturating_add(step_ms);
             unattributed.take_if(|it| lost.now_ms - it.streak.last_ms > gap_ms);
             let all = unattributed.get_or_insert_with(|| new(None, false));
             all.add(lost, step_ms);
-            // By now, rules are past the restart, and cannot take it for the beginning of a fault.
+            // Set the unknown start only this late, when rules can no longer mistake the restart
+            // for the start of a fault.
             if all.group.from_ms == i64::MIN && all.streak.duration_ms() > gap_ms.saturating_mul(2)
             {
                 all.group.from_ms = all.streak.first_ms;
@@ -263,7 +269,7 @@ impl Combiner {
         }
     }
 
-    /// Ends the streaks of the groups that have rows in a flush.
+    /// Ends the loss streaks of the groups that have rows in a flush, and expires old streaks.
     pub(super) fn note_flushed_rows(&mut self, batches: &[PartialBatch], now_ms: i64) {
         if self.lost.since_ms.is_none() {
             return;
@@ -300,7 +306,8 @@ impl Combiner {
                 }
                 if let Some(losses) = self.lost.by_group.get_mut(row.group) {
                     (losses.streak.failures, losses.late) = (0, 0);
-                    // Losses within the row's own pane have left no window empty.
+                    // Forget the group if all its losses lie in this row's pane, as no window is
+                    // empty.
                     let LostGroup { from_ms, to_ms, .. } = losses.group;
                     let from_ms = from_ms.saturating_add(self.job.max_out_of_orderness_ms + 1);
                     if ahead_ms <= 0 && row.pane.start() <= from_ms && to_ms < row.pane.end() {
@@ -313,7 +320,7 @@ impl Combiner {
 }
 
 impl Combiner {
-    /// Takes the [`Combiner::lost_groups`] of the job that writes an input.
+    /// Stores the [`Combiner::lost_groups`] of the upstream job that writes `input`.
     pub fn inherit_lost_groups(&mut self, input: usize, groups: Vec<LostGroup>) {
         let Some(mark) = &mut self.lost.mark else {
             self.lost.inherited.insert(input, groups);
@@ -344,7 +351,7 @@ impl Combiner {
         }
     }
 
-    /// For rules: takes a bit for each rule whose columns are expected to have values.
+    /// Sets the bit mask of the alert rules whose columns are expected to have values.
     pub fn expect_values(&mut self, rules: u64) {
         if let Some(mark) = &mut self.lost.mark {
             mark.expecting_rules = rules;

@@ -2,34 +2,35 @@
 //!
 //! A [`Combiner`] handles the source partitions that a broker combines for a job: usually all of
 //! them, but several combiners may share a job. It is a state machine without I/O: the runtime
-//! hands it committed batches ([`Combiner::add_batch`]) and appends what [`Combiner::flush`]
-//! returns, one record batch for each internal partition. The offset ranges in these batches tell
-//! merge what it needs to take each record exactly once (see partial/mod.rs).
+//! passes it committed batches ([`Combiner::add_batch`]) and appends what [`Combiner::flush`]
+//! returns, one record batch for each internal partition. Merge uses the offset ranges in these
+//! batches to apply each record exactly once (see partial/mod.rs).
 //!
 //! **Times from the future.** A record whose event time is too far ahead of the broker's clock does
-//! not move the watermark. It becomes a dead letter in the internal partition of its group, where
-//! its row would have been. So a record that is read again later, when its time may be in order,
-//! still counts once: that partition has it already. A record whose time its partition's watermark
-//! has reached before is taken.
+//! not advance the watermark. It becomes a dead letter in its group's internal partition, where its
+//! row would have gone. So if it is read again later, when its time may be valid, it still counts
+//! once, because that partition already covers its offset. A record is accepted if its partition's
+//! watermark has already reached its time.
 //!
-//! **Order of reading.** The runtime next reads the partition that [`Combiner::pick`] names: the
+//! **Order of reading.** The runtime next reads the partition that [`Combiner::pick`] returns: the
 //! one with the lowest watermark. So the partitions stay within one chunk of each other in event
-//! time, and about the same records of a backlog are late as if it had been read live. (Flink calls
+//! time, and a backlog has about the same late records as if it had been read live. (Flink calls
 //! this watermark alignment.)
 //!
-//! **Lateness.** The combiner's watermark is the minimum over its active partitions, or the
-//! greatest if all are idle. If all windows of a record were over at that watermark (less the job's
-//! allowed lateness) when the record arrived, the whole record goes to merge, which classifies it
-//! by the watermark of the whole job. All other records are folded into rows. If some of a record's
-//! windows were over, its row says so ([`RowTime::At`]), and merge closes these windows before it
-//! adds the row. So no window gets a record that came after its end, wherever the flushes fall.
+//! **Lateness.** The combiner's watermark is the minimum over its active partitions, or the maximum
+//! if all are idle. If all of a record's windows had closed at that watermark (less the job's
+//! allowed lateness) when the record arrived, it is sent individually to merge, which classifies it
+//! by the watermark of the whole job. All other records are folded into rows. If only some of a
+//! record's windows had closed, its row is marked ([`RowTime::At`]), and merge closes these windows
+//! before it adds the row. So no window gets a record that arrived after its end, however flushes
+//! are timed.
 //!
-//! This is safe only if merge never closes a window into which combine still folds records. With
-//! all of the job's partitions in one combiner that holds, because merge's watermark follows from
-//! the offset ranges: for each internal partition, the combiner tracks the watermark that its
-//! offset ranges lead to, and it classifies by the greater of the two. With several combiners it
-//! could fail for a partition that merge does not wait for, because the partition was just assigned
-//! or is marked idle. So a combiner that lacks a partition sends all records to merge whole.
+//! This is safe only if merge never closes a window into which combine still folds records. That
+//! holds if one combiner has all of the job's partitions, because merge derives its watermark from
+//! the offset ranges: the combiner tracks the resulting watermark for each internal partition, and
+//! classifies by the greater of that and its own. With several combiners, it could fail for a
+//! partition that merge does not wait for, because it was just assigned or is marked idle. So a
+//! combiner that lacks a partition sends all records to merge individually.
 //!
 //! **History.** Unless the job declares a bound on out-of-orderness, a partition's watermark stays
 //! below the unread records that were stored when the job began (`history.rs`).
@@ -38,30 +39,31 @@
 //! only for a short grace period (`idleness.rs`). When all partitions are idle, the greatest
 //! watermark counts (see watermark.rs).
 //!
-//! **Quiet streams.** A partition is quiet while it is idle and this combiner has seen its end.
-//! When all partitions are quiet, the combiner compares the windows that merge has not reported yet
-//! with its broker's clock, and names the time up to which merge is to report them. Such a batch
-//! has an offset range of every partition, so merge refuses it if another combiner has read on
-//! meanwhile.
+//! **Quiet streams.** A partition is quiet while it is idle and this combiner has read it to its
+//! end. When all partitions are quiet, the combiner compares the windows that merge has not yet
+//! emitted with the broker's clock, and sends the time up to which merge must emit them. Such a
+//! batch has an offset range for every partition, so merge rejects it if another combiner has read
+//! further.
 //!
-//! If the sources have the results of another job, that job can tell up to where it has reported
-//! them ([`Combiner::note_reported`]). Merge then goes by that time instead of the clock.
+//! If the sources hold another job's results, that job reports the time up to which it has emitted
+//! them ([`Combiner::note_reported`]). Merge then uses that time instead of the clock.
 //!
-//! **Flows** send each record as an event (`fold/events.rs`). Combine does not know what merge
-//! makes of these, so the runtime tells it which time merge waits for ([`Combiner::note_awaited`]).
+//! **Flows** send each record as an event (`fold/events.rs`). Combine cannot predict when these
+//! produce results, so the runtime passes it the time that merge waits for
+//! ([`Combiner::note_awaited`]).
 //!
 //! **Tables** that a join looks up never advance the watermark. Their partitions are read first,
 //! hold everything back while they have unread records, and are idle otherwise. If a table declares
-//! a watermark, the job's waits for it, until it has not advanced for the idle timeout.
+//! a watermark, the job's watermark waits for it, unless it has stalled for the idle timeout.
 //! Combine does the lookups in a small table itself; see [`broadcast`].
 //!
 //! **Other brokers** fold the records of the partitions that they lead; see [`pre_aggregate`].
 //! Other threads fold the later parts of a backlog; see [`fold::ahead`].
 //!
-//! **After a crash**, and when merge refuses a batch, the runtime builds a new combiner. It tells
-//! it what every internal partition has covered ([`Combiner::set_internal_state`]) and reads each
-//! source partition from the lowest such offset. The combiner skips exactly those records that an
-//! internal partition already has.
+//! **After a crash**, and when merge rejects a batch, the runtime builds a new combiner. It sets
+//! the offsets that each internal partition has covered ([`Combiner::set_internal_state`]), and
+//! reads each source partition from the lowest such offset. The combiner skips exactly those
+//! records that an internal partition already has.
 
 mod backlog;
 pub mod broadcast;
@@ -120,14 +122,14 @@ use pending::PendingRows;
 pub use streamgauge_physical_plan::observed::{Observed, Sample};
 pub use streamgauge_protocol::partitioner;
 
-/// A delta-encoded event counts with so many more pending bytes, which bounds the rows of a flush.
+/// Extra pending bytes charged for each delta-encoded event, to bound the rows of a flush.
 const DELTA_SAVED_BYTES: usize = 10;
 
-/// For each source partition: whether all partitions have heard of a gap in it, and the earliest
-/// substitute time that they have heard of.
+/// What all internal partitions have been notified of for each source partition of a sharded table:
+/// whether it has a gap, and its earliest substitute time.
 type Announced = BTreeMap<i32, (bool, i64)>;
 
-/// Bounds and cadence of one combiner.
+/// The limits and intervals of one combiner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CombinerConfig {
     /// Distinct for each broker, because merge must know which source partitions share a combiner.
@@ -139,15 +141,15 @@ pub struct CombinerConfig {
     /// Once this many bytes are pending, the combiner takes no more records until the runtime
     /// flushes.
     pub pending_bytes_max: usize,
-    /// How often offset ranges are sent that come without rows and close no window.
+    /// The minimum interval between batches that have no rows and close no window.
     pub empty_range_interval_ms: i64,
-    /// The most that one source batch may decompress to.
+    /// The maximum decompressed size of one source batch.
     pub decompressed_bytes_max: usize,
 }
 
 impl CombinerConfig {
-    /// For a combiner of all source partitions: 4 MiB pending, an empty offset range each second,
-    /// 64 MiB decompressed.
+    /// The defaults for a combiner of all source partitions: 4 MiB pending, an empty offset range
+    /// each second, and 64 MiB per decompressed batch.
     pub fn new(internal_partition_count: i32, source_partition_count: i32) -> CombinerConfig {
         CombinerConfig {
             combiner_id: 0,
@@ -160,8 +162,8 @@ impl CombinerConfig {
     }
 }
 
-/// The state of a source partition in one internal partition, as merge knows it: where its offset
-/// ranges end, and what the last offset range said.
+/// An internal partition's view of one source partition: the end offset, leader epoch and watermark
+/// of the last offset range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceRange {
     pub leader_epoch: i32,
@@ -176,8 +178,9 @@ pub struct SourceRange {
 pub struct Added {
     /// The source partition's next offset.
     pub next_offset: i64,
-    /// False if the combiner has stopped. Fetch its [`Combiner::missing_schema`] if it has one, and
-    /// flush it otherwise. Then pass the same batch again.
+    /// False if the combiner stopped before the end of the batch. Fetch its
+    /// [`Combiner::missing_schema`] if it has one, or else flush it. Then pass the same batch
+    /// again.
     pub complete: bool,
 }
 
@@ -198,7 +201,7 @@ pub enum CombineError {
 }
 
 impl CombineError {
-    /// True for a batch that is past [`CombinerConfig::decompressed_bytes_max`].
+    /// True if the error is a batch that exceeds [`CombinerConfig::decompressed_bytes_max`].
     pub fn is_too_large(&self) -> bool {
         let too_large = |error: &BatchError| {
             matches!(
@@ -210,11 +213,11 @@ impl CombineError {
     }
 }
 
-/// The state machine that the top of this file describes.
+/// Folds a job's source records into batches for its internal topic. See the module documentation.
 #[derive(Debug)]
 pub struct Combiner {
     job: Arc<Plan>,
-    /// Between batches: what the job keeps of the last one.
+    /// Scratch space for decoding records, kept for reuse between batches.
     scratch: Scratch<'static>,
     config: CombinerConfig,
     assigner: WindowAssigner,
@@ -222,7 +225,7 @@ pub struct Combiner {
     internals: Vec<Internal>,
     pending: PendingRows,
     known_rows: KnownRows,
-    /// So many more records bypass the pending rows.
+    /// The number of further records that will bypass pre-aggregation.
     pub bypass_left: usize,
     lanes: Lanes,
     deduplication: Deduplication,
@@ -230,35 +233,35 @@ pub struct Combiner {
     /// True if a rollup with sessions has sent an out-of-order event since the last flush.
     has_out_of_order_upserts: bool,
     encoded_bytes: usize,
-    /// The number of flushes so far, with those that have sent nothing.
+    /// The number of flushes so far, including those that sent nothing.
     flushes: u64,
     backlog: Backlog,
     history: History,
-    /// Set once the combiner has tables to look up.
+    /// The broadcast join state. Set once the combiner has tables to look up.
     broadcasting: Option<Box<Broadcasting>>,
-    /// The watermark of the sources: the highest it has been since the last one was assigned.
+    /// The sources' combined watermark. It never decreases, except when a source is assigned.
     watermark: i64,
     grace: Grace,
-    /// Set if the job [has one](Plan::has_floor).
+    /// The time up to which results are final, if the job [has a floor](Plan::has_floor).
     floor: Option<i64>,
-    /// See [`Combiner::raise_floor`].
+    /// The floor requested with [`Combiner::raise_floor`].
     wanted_floor: i64,
     /// See [`streamgauge_physical_plan::alert::Rules::has_group_time`].
     has_group_time: bool,
     lost: LostGroups,
-    /// See [`producers`].
+    /// True while producers may still be delayed by an outage. See [`producers`].
     awaits_producers: bool,
     /// The greatest [`Internal::watermark`].
     internal_watermark_max: i64,
-    /// See [`Combiner::want_report`].
+    /// The latest time passed to [`Combiner::want_report`].
     wanted_report: i64,
     missing_schema: Option<i32>,
     scope: Scope,
-    /// See [`Combiner::report_only_by_watermark`].
+    /// True unless [`Combiner::report_only_by_watermark`] has disabled early results.
     reports_early: bool,
-    /// See [`Combiner::omit_unchanged_ranges`].
+    /// True if batches may omit unchanged offset ranges; see [`Combiner::omit_unchanged_ranges`].
     omits_ranges: bool,
-    /// Set in a [`pre_aggregate::PreAggregator`].
+    /// The records left to the job's combiner. Set only in a [`pre_aggregate::PreAggregator`].
     leftovers: Option<Vec<pre_aggregate::Leftover>>,
     counters: CombinerCounters,
     counting: Counting,
@@ -273,75 +276,76 @@ struct Source {
     hold: Option<Hold>,
     /// When the last record with a usable event time was read, or when the partition was assigned.
     active_at_ms: i64,
-    /// While the partition is idle, the watermark may pass its own up to here.
+    /// While this partition is idle, the job's watermark may pass the partition's, up to this time.
     idle_to: i64,
-    /// For a table that declares a watermark: that of its versions.
+    /// For a table that declares a watermark: the watermark of the row versions read.
     versions_to: i64,
     /// True while the job's watermark waits for `versions_to`.
     expects_versions: bool,
-    /// See [`Combiner::set_complete_at`].
+    /// For a mirror: the time up to which its log is complete. See [`Combiner::set_complete_at`].
     complete_at_ms: i64,
     /// The next value of `idle_to`, and the time that `complete_at_ms` must reach first.
     next_idle_to: Option<(i64, i64)>,
     /// The highest offset up to which any internal partition has covered this source.
     covered_max: i64,
-    /// The tables have all versions that were written before the records below this offset.
+    /// Below this offset, the lookup tables have all versions that were written before each record.
     admitted_to: i64,
-    /// The records from here on wait in their topic; see [`Combiner::look_ahead`].
+    /// Records from this offset on must not be read yet; see [`Combiner::look_ahead`].
     readable_to: i64,
-    /// See "Quiet streams".
+    /// True while the partition is idle and fully read. See "Quiet streams" at the top of the file.
     is_quiet: bool,
-    /// True while all its records have been read.
+    /// True while the partition has no unread records.
     is_caught_up: bool,
-    /// See [`Combiner::note_reported`].
+    /// The time up to which the upstream job has emitted results; see [`Combiner::note_reported`].
     reported_to: i64,
-    /// See [`Combiner::set_disorder`].
+    /// This partition's known out-of-orderness; see [`Combiner::set_disorder`].
     disorder_ms: i64,
     /// The latest event time that this combiner has read.
     newest_ms: i64,
-    /// The event time of the last record that was about in order, less its timestamp.
+    /// Event time minus Kafka timestamp of the last record that was roughly in order.
     skew_ms: i64,
-    /// The records since the last flush that no internal partition has.
+    /// Counts of the records read since the last flush that no internal partition had before.
     source_counts: SourceCounts,
-    /// See [`Combiner::expect_missed`].
+    /// Upcoming offset ranges whose records no longer exist; see [`Combiner::expect_missed`].
     missed_ahead: Vec<(Range<i64>, Cause)>,
-    /// See [`revisions`].
+    /// The upstream job's recent results, kept to detect [`revisions`].
     results: Option<revisions::SeenResults>,
 }
 
 #[derive(Debug, Default)]
 struct Internal {
-    /// For each source partition, what merge will know once it has applied everything sent.
+    /// For each source partition, merge's state once it has applied everything sent.
     sent: BTreeMap<i32, SourceRange>,
-    /// Source partitions of which merge knows nothing and for which no offset range was sent.
+    /// Source partitions for which this internal partition has never been sent an offset range.
     unreported: BTreeSet<i32>,
     /// Merge's watermark once it has applied everything sent, as far as this combiner's offset
     /// ranges move it.
     watermark: i64,
     builder: PartialBatchBuilder,
     has_data: bool,
-    /// True if the last batch may have had the mark of a backlog, or if a stage may wait for the
-    /// rest of its flush. Merge then holds rows back until the next one.
+    /// True if merge may be holding rows back until the next batch, because the last one was marked
+    /// as a backlog or a stage is waiting for the rest of its flush.
     is_holding_back: bool,
-    /// True if merge's rules may be waiting for producers. The next batch ends that.
+    /// True if merge's alert rules may be waiting for delayed producers. A later batch must end
+    /// that.
     awaits_producers: bool,
     open_panes: OpenPanes,
     sent_at_ms: Option<i64>,
-    /// The floor of the last batch.
+    /// The floor that was sent in the last batch.
     sent_floor: Option<i64>,
-    /// When merge was last told to report open windows.
+    /// When merge was last instructed to emit early results of open windows.
     early_at_ms: Option<i64>,
-    /// The latest watermark that rows and candidates name at which they arrived.
+    /// The greatest arrival watermark that any row or late candidate has carried.
     classified_at: i64,
-    /// All such watermarks of the next batch, if the job aligns its barriers.
+    /// All arrival watermarks in the next batch. Set only if the job aligns its barriers.
     classified_times: Option<BTreeSet<i64>>,
-    /// Merge was told to report the windows that are over at this time.
+    /// The latest time up to which merge was instructed to emit windows ahead of the watermark.
     told_to_report: i64,
-    /// True if rows since then may have changed the windows of other panes than their own.
+    /// True if rows sent since that instruction may have changed windows outside their own panes.
     needs_report: bool,
-    /// See [`Combiner::note_awaited`].
+    /// The watermark at which merge next has results; see [`Combiner::note_awaited`].
     awaited: Option<i64>,
-    /// The offset counts of the next batch, and those of the last one.
+    /// The offset counts for the next batch. `flushed_offset_counts` has those of the last one.
     offset_counts: OffsetCounts,
     flushed_offset_counts: OffsetCounts,
 }
@@ -406,27 +410,27 @@ impl Combiner {
         }
     }
 
-    /// Restricts the combiner to the share of one version of the job.
+    /// Restricts the combiner to the offsets and event times of one job version.
     pub fn set_scope(&mut self, scope: Scope) {
         self.scope = scope;
     }
 
-    /// Makes the combiner ask for no reports by the clock, and for none of open windows.
+    /// Stops the combiner from requesting results by the clock, or early results of open windows.
     pub fn report_only_by_watermark(&mut self) {
         self.reports_early = false;
     }
 
-    /// The offset at which the scope ends a source partition, or from which its records wait for
-    /// [`Combiner::admit`].
+    /// The offset at which to stop reading a source partition: the end of the version's scope, or
+    /// the first record that waits for [`Combiner::admit`].
     pub fn end_offset(&self, source_partition: i32) -> i64 {
         let source = self.sources.get(&source_partition);
         let of_scope = self.scope.reads_to.of(source_partition).unwrap_or(i64::MAX);
         source.map_or(of_scope, |source| source.readable_to.min(of_scope))
     }
 
-    /// Sets what merge has in an internal partition: its offset ranges, its watermark and its open
-    /// panes. Call this for every internal partition, also for empty ones, before the first
-    /// source is assigned. To take on more sources later, make a new combiner.
+    /// Restores merge's state of an internal partition: its offset ranges, watermark and open
+    /// panes. Call this for every internal partition, even empty ones, before the first source is
+    /// assigned. To add more sources later, create a new combiner.
     pub fn set_internal_state(
         &mut self,
         internal_partition: i32,
@@ -453,10 +457,10 @@ impl Combiner {
         Ok(())
     }
 
-    /// Takes on a source partition in the given leader epoch, and returns the offset from which to
+    /// Assigns a source partition in the given leader epoch, and returns the offset from which to
     /// read it. That is the lowest offset up to which an internal partition has covered the source;
-    /// one without an offset range counts as `start_offset`. (Where merge has no offset range of
-    /// the source, it begins at whatever offset the first offset range names.)
+    /// one without an offset range counts as `start_offset`. (If merge has no offset range of the
+    /// source, it accepts any start offset in the first one.)
     pub fn assign_source(
         &mut self,
         source_partition: i32,
@@ -528,14 +532,14 @@ impl Combiner {
         };
         self.sources.insert(source_partition, source);
         self.grace.raise(state.watermark);
-        // The old watermark did not include this source, so it no longer applies. What merge knows
-        // stays.
+        // Reset the watermark, which did not include this source. The internal partitions keep
+        // theirs.
         self.watermark = WATERMARK_MIN;
         next_offset
     }
 
-    /// Says how far the records of a source partition are known to lie behind earlier ones. The
-    /// job's own bound counts if it is greater.
+    /// Sets the known out-of-orderness of a source partition. The job's own bound applies if it is
+    /// greater.
     pub fn set_disorder(&mut self, source_partition: i32, disorder_ms: i64) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             source.disorder_ms = disorder_ms;
@@ -561,7 +565,7 @@ impl Combiner {
         known.min().map(|(.., partition)| partition)
     }
 
-    /// In a job without tables, [`Combiner::pick`] chooses the partition with the least of these.
+    /// The sort key of a partition. Without tables, [`Combiner::pick`] chooses the least key.
     pub fn reading_order(&self, source_partition: i32) -> Option<(i64, i64)> {
         let source = self.sources.get(&source_partition)?;
         Some((source.state.watermark, source.own_watermark()))
@@ -636,7 +640,7 @@ impl Combiner {
         })
     }
 
-    /// The id of the schema for want of which the last batch was not completed.
+    /// The id of the missing schema that stopped the last batch, if any.
     pub fn missing_schema(&self) -> Option<i32> {
         self.missing_schema
     }
@@ -664,9 +668,9 @@ impl Combiner {
         Ok(())
     }
 
-    /// Call this when all records of a partition have been read, and the job that makes them has
-    /// reported all windows that are over at this time: by its watermark, or by the clock. It may
-    /// still revise these reports.
+    /// Records that the upstream job has emitted all windows that are over at `time_ms`, by its
+    /// watermark or by the clock. It may still revise them. Call this only when the partition is
+    /// fully read.
     pub fn note_reported(
         &mut self,
         source_partition: i32,
@@ -677,14 +681,14 @@ impl Combiner {
         Ok(())
     }
 
-    /// Call this if somebody wants to know when the windows are reported that are over at this
-    /// time, even if there are none. On a quiet stream, nobody would tell otherwise.
+    /// Requests a report once the windows up to `time_ms` are over, even if there are none. On a
+    /// quiet stream, whoever waits for that time would otherwise get no progress.
     pub fn want_report(&mut self, time_ms: i64) {
         self.wanted_report = self.wanted_report.max(time_ms);
     }
 
-    /// Takes out everything pending: at most one batch for each internal partition. Each is to be
-    /// appended as one record batch, in the order of the flushes.
+    /// Returns all pending data as at most one batch per internal partition. Each must be appended
+    /// as one record batch, in the order of the flushes.
     pub fn flush(&mut self, now_ms: i64) -> Vec<PartialBatch> {
         let flushed_bytes = self.history.flushed_bytes;
         self.history.flushed_bytes = flushed_bytes.saturating_add(self.pending_bytes());
@@ -704,15 +708,16 @@ impl Combiner {
         batches
     }
 
-    /// Makes the next flush send offset ranges without rows, too. Call this before a stop: a
-    /// partition that lacks them would take the records for missed if they were deleted meanwhile.
+    /// Makes the next flush send offset ranges even without rows. Call this before stopping:
+    /// otherwise, an internal partition would count those records as missed if they were deleted
+    /// meanwhile.
     pub fn send_all_ranges(&mut self) {
         for internal in &mut self.internals {
             internal.sent_at_ms = None;
         }
     }
 
-    /// True if the combiner takes no more records before a flush.
+    /// True if the combiner must be flushed before it accepts more records.
     pub fn is_full(&self) -> bool {
         self.pending_bytes() >= self.config.pending_bytes_max
     }
@@ -734,8 +739,7 @@ impl Combiner {
         self.watermark
     }
 
-    /// Each source partition's own watermark and whether it is idle. Shows an operator which
-    /// partition holds the job back.
+    /// Each source partition's watermark and idleness, to show which one holds the job back.
     pub fn source_watermarks(&self) -> impl Iterator<Item = (i32, SourceWatermark)> + '_ {
         self.sources
             .iter()
@@ -752,8 +756,8 @@ impl Combiner {
         self.sources.len() as i64 >= i64::from(self.config.source_partition_count)
     }
 
-    /// The time up to which windows are over by the clock; `None` unless all source partitions are
-    /// quiet, or the job that makes their records has gone by the clock.
+    /// The time up to which windows may be emitted ahead of the watermark. `None` unless all source
+    /// partitions are quiet, or the upstream job has itself emitted by the clock.
     fn over_by_clock(&self, now_ms: i64) -> Option<i64> {
         match self.quiet_until(now_ms).filter(|_| self.is_sole()) {
             _ if !self.reports_early || !self.job.reports_by_clock() => None,
@@ -766,12 +770,12 @@ impl Combiner {
         }
     }
 
-    /// The time up to which the sources have all reports of another job; `None` if that is not
-    /// known.
+    /// The time up to which all source partitions have the upstream job's results; `None` if
+    /// unknown.
     fn reported_to(&self) -> Option<i64> {
         let mut sources = self.sources.values();
         let is_told = sources.any(|source| source.reported_to > WATERMARK_MIN);
-        // What lies before the watermark of a partition has been reported, too.
+        // Results up to a partition's watermark have been emitted, too.
         let sources = self.sources.values();
         let reported = sources.map(|source| source.reported_to.max(source.state.watermark));
         let least = reported.min().filter(|_| is_told && self.is_sole());

@@ -1,8 +1,8 @@
-//! Counts what became of the source offsets that a batch of partials covers.
+//! Counts the outcome of each source offset that a batch of partials covers.
 //!
 //! The counts are stored with their batch, and take effect only if merge accepts it. So each
 //! internal partition counts each offset once, however often combine reads it. A covered offset
-//! that is in no count holds no record.
+//! that is not counted anywhere holds no record.
 //!
 //! ```text
 //! counts    count, each: source signed32 | sent, filtered, unreadable, uncounted unsigned
@@ -40,9 +40,10 @@ pub struct OffsetCounts {
     pub counted: Vec<(i32, i64)>,
     /// The event times of unreadable records, and of revisions that the job treats as new rows.
     pub lost: Incomplete,
-    /// `None` in batches of earlier releases. Only the first internal partition gets the losses.
+    /// Record counts by pane; `None` in batches of earlier releases. Only the first internal
+    /// partition gets the losses.
     pub panes: Option<PaneCounts>,
-    /// The unreadable records. Only the first internal partition gets them.
+    /// The unreadable records, by reason. Only the first internal partition gets them.
     pub reasons: ByReason,
     /// The number of filtered records that are headers, blank or without a time. Only the first
     /// internal partition gets it.
@@ -58,7 +59,7 @@ impl OffsetCounts {
         first.map(|((start, _), _)| *start)
     }
 
-    /// The number of unreadable rows without tombstones, and how many of them passed the filter.
+    /// The number of unreadable rows, excluding tombstones, and how many of them passed the filter.
     pub fn unreadable_rows(&self) -> Option<(u64, u64)> {
         let panes = self.panes.as_ref().filter(|it| !it.has_overflowed)?;
         let mut total = PaneCount::default();
@@ -76,15 +77,15 @@ pub struct SourceCounts {
     pub sent: u64,
     pub filtered: u64,
     pub unreadable: u64,
-    /// Offsets that a broker of an earlier release has read.
+    /// The number of offsets read by a broker of an earlier release, which kept no counts.
     pub uncounted: u64,
     pub missed: Missed,
     /// The offset after the last missed one.
     pub missed_to: i64,
-    /// The latest time at which the partition had no record past these offsets; 0 if unknown.
+    /// The latest time at which these offsets were the end of the partition; 0 if unknown.
     pub current_at_ms: i64,
     pub disorder: Disorder,
-    /// The latest event time so far. A watermark may be behind it, or have passed it.
+    /// The latest event time read so far. The watermark may be on either side of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest_ms: Option<i64>,
     /// For a lookup table, in its first partition only: the latest summary of the whole table.
@@ -101,7 +102,7 @@ pub struct Missed([u64; 4]);
 pub enum Cause {
     /// Retention or DeleteRecords.
     Deleted,
-    /// Compaction of a source whose every record the job needs.
+    /// Compaction of a source from which the job needs every record.
     Compacted,
     /// Compaction of a changelog that may have removed unread tombstones.
     Tombstones,

@@ -1,7 +1,7 @@
-//! The panes of which merge may still have something to report, as far as a combiner knows.
+//! Tracks the panes for which merge may still emit results, as far as a combiner can determine.
 //!
-//! A combiner keeps them for each internal partition. They tell it when offset ranges close a
-//! window, and when a window of a quiet stream is over by the clock.
+//! A combiner keeps one set per internal partition. It uses them to detect when offset ranges close
+//! a window, and when a window of a quiet stream is over by the clock.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use streamgauge_aggregates::window::{Pane, Window, WindowAssigner};
 #[derive(Debug, Default)]
 pub(super) struct OpenPanes {
     panes: BTreeMap<Window, OpenPane>,
-    /// True if rows were sent since merge was last told to report open windows.
+    /// True if rows were sent since merge was last instructed to emit open windows.
     pub have_changed: bool,
-    /// True if merge has reported windows by the clock since all panes were last reopened.
+    /// True if merge has emitted windows by the clock since the last `reopen`.
     have_reports: bool,
     /// See [`streamgauge_physical_plan::plan::Plan::forget_after_ms`].
     forget_after_ms: Option<i64>,
@@ -22,8 +22,7 @@ pub(super) struct OpenPanes {
 #[derive(Debug)]
 struct OpenPane {
     pane: Pane,
-    /// The time up to which merge has reported the pane's windows by the clock since it got the
-    /// pane's last rows.
+    /// The time up to which merge has emitted this pane's windows by the clock. New rows reset it.
     reported_to: i64,
 }
 
@@ -35,7 +34,7 @@ impl OpenPanes {
         }
     }
 
-    /// Rows of this pane were sent.
+    /// Records that rows of this pane were sent, so its windows must be emitted again.
     pub fn add(&mut self, pane: Pane) {
         let open = OpenPane {
             pane,
@@ -57,14 +56,14 @@ impl OpenPanes {
             let closed = first.remove();
             let empty_until = self.empty_until(&closed.pane);
             if self.panes.is_empty() && empty_until.is_some_and(|end| end > watermark) {
-                // Windows without records are still reported.
+                // Keep the last pane, since the empty windows after it must still be emitted.
                 self.panes.insert(closed.pane.span, closed);
                 return;
             }
         }
     }
 
-    /// The time at which even the groups of the last pane are forgotten.
+    /// The time until which empty windows are emitted for a pane's groups; `None` if they are not.
     fn empty_until(&self, pane: &Pane) -> Option<i64> {
         Some(pane.span.end().saturating_add(self.forget_after_ms?))
     }
@@ -78,13 +77,12 @@ impl OpenPanes {
 
     /// True if a window closes when the watermark goes from `from` to `to`.
     pub fn close_between(&self, assigner: &WindowAssigner, from: i64, to: i64) -> bool {
-        // Later panes have no window that closes before the next one of the first pane.
+        // Check only the first pane: no window of a later pane closes before its next one.
         let first = self.panes.values().next();
         first.is_some_and(|open| self.is_due(assigner, &open.pane, from, to))
     }
 
-    /// True if a window is over at `time` that merge has reported neither at `watermark` nor by the
-    /// clock.
+    /// True if some window is over at `time`, but was not yet emitted by `watermark` or the clock.
     pub fn have_due(&self, assigner: &WindowAssigner, watermark: i64, time: i64) -> bool {
         self.panes.values().any(|open| {
             let from = watermark.max(open.reported_to);
@@ -92,9 +90,10 @@ impl OpenPanes {
         })
     }
 
-    /// Any window may have changed, for instance by a record that joins an open session.
+    /// Marks all windows as changed, for instance because a record may have joined an open session.
     pub fn reopen(&mut self) {
-        // Each late record comes here, and there may be thousands of panes.
+        // Skip the loop if possible: this runs for each late record, and there may be thousands of
+        // panes.
         if std::mem::take(&mut self.have_reports) {
             for open in self.panes.values_mut() {
                 open.reported_to = WATERMARK_MIN;
@@ -103,7 +102,7 @@ impl OpenPanes {
         self.have_changed = true;
     }
 
-    /// Merge has been told to report the windows that are over at `time`.
+    /// Records that merge was instructed to emit the windows that are over at `time`.
     pub fn report(&mut self, time: i64) {
         self.have_reports = true;
         for open in self.panes.values_mut() {
@@ -117,9 +116,9 @@ impl OpenPanes {
         next.is_some_and(|window| window.is_closed_at(to))
     }
 
-    /// The first window of the pane, or without records after it, that is not over at `time`.
+    /// The first window not over at `time`: one of the pane's, or else an empty window after them.
     fn next_window(&self, assigner: &WindowAssigner, pane: &Pane, time: i64) -> Option<Window> {
-        // A window that ends right after an instant is over at that instant.
+        // Add 1, since a window that ends at `time + 1` is already over at `time`.
         let after = time.saturating_add(1);
         assigner.first_ending_after(pane, after).or_else(|| {
             let empty = assigner.next_ending_after(after)?;

@@ -1,5 +1,5 @@
-//! The rows since the last flush: a hash table over (pane, group), whose keys and aggregates are
-//! stored in flat vectors.
+//! The partial rows pending since the last flush: a hash table keyed by (pane, group), whose keys
+//! and aggregates are stored in flat vectors.
 //!
 //! A record of a known group costs one hash and one comparison, and allocates nothing. The
 //! aggregates are kept in the short form that accumulator/row.rs describes.
@@ -20,34 +20,33 @@ use streamgauge_physical_plan::tree::Partials;
 #[derive(Debug)]
 pub struct PendingRows {
     layout: RowLayout,
-    /// See [`Partials::tag`].
+    /// The aggregate's tag, if the tree has several. See [`Partials::tag`].
     tag: Option<u8>,
     /// For a tagged aggregate without windows: the latest event time in each row, which is sent as
     /// its pane.
     latest: Option<Vec<i64>>,
-    /// The memory of a row before any record is added, without its group.
+    /// The memory of an empty row, excluding its group's bytes.
     row_bytes: usize,
-    /// True if some accumulator can grow with every record, however small. Every record is weighed
-    /// then, otherwise only large ones are.
+    /// True if some accumulator can grow with any record, however small. Heap usage is then
+    /// measured for every record, and otherwise only for large ones.
     grows: bool,
-    // The hasher's seed affects only where a row lies in memory; nothing that leaves this file
-    // depends on it.
+    // The random seed affects only the table's memory layout, never the output.
     hasher: RandomState,
     table: HashTable<u32>,
     rows: Vec<PendingRow>,
-    /// The number of records in each row. Counting them touches little memory this way.
+    /// The number of records in each row, stored separately so that counting touches little memory.
     records: Vec<u64>,
     /// The groups' bytes, one after another.
     groups: Vec<u8>,
     /// The summaries of all rows, one after another; all rows have the same number.
     summaries: Vec<Summary>,
-    /// The accumulators of all rows, likewise.
+    /// The accumulators of all rows, one after another; all rows have the same number.
     accumulators: Vec<Accumulator>,
-    /// Heap memory that records have added to the accumulators, as far as it is weighed.
+    /// The measured heap memory that records have added to the accumulators.
     heap_bytes: usize,
-    /// The memory that rows would take here which have bypassed the table.
+    /// The memory that the rows which bypassed the table would have used in it.
     bypassed_bytes: usize,
-    /// The end of the window that ends first.
+    /// The earliest end of any pending row's window.
     first_end: Option<i64>,
 }
 
@@ -58,7 +57,7 @@ struct PendingRow {
     time: RowTime,
     group: Range<usize>,
     internal_partition: i32,
-    /// See [`RowState::beside`].
+    /// Fallback accumulators for values that do not fit a summary. See [`RowState::beside`].
     beside: Option<Box<[Accumulator]>>,
 }
 
@@ -110,7 +109,7 @@ impl PendingRows {
         self.latest.is_some()
     }
 
-    /// Notes the event times of the records that are added to rows.
+    /// Updates each row's latest event time, if this aggregate tracks it.
     #[inline]
     pub(super) fn note_times(&mut self, records: impl IntoIterator<Item = (RowIndex, i64)>) {
         let Some(latest) = &mut self.latest else {
@@ -122,7 +121,8 @@ impl PendingRows {
         }
     }
 
-    /// The pane to send for a row of this pane, whose latest record has this time.
+    /// The span to send for a row: its pane, or for an aggregate without windows, the instant
+    /// `time`.
     #[inline]
     pub(super) fn sent_span(&self, pane: &Pane, time: i64) -> Window {
         let instant = self
@@ -145,7 +145,8 @@ impl PendingRows {
         self.records.iter().sum()
     }
 
-    /// Counts a row that went straight into its batch, so that flushes come as if it were here.
+    /// Accounts for a row that bypassed the table, so that flushes happen as if it were stored
+    /// here.
     #[inline]
     pub fn note_bypassed(&mut self, pane: &Pane, group: &[u8]) {
         self.note_pane(pane);
@@ -158,7 +159,7 @@ impl PendingRows {
         self.first_end = Some(self.first_end.map_or(end, |first| first.min(end)));
     }
 
-    /// The end of the window that ends first; `None` if there are no rows.
+    /// The earliest end of any pending row's window; `None` if there are no rows.
     pub fn first_end(&self) -> Option<i64> {
         self.first_end
     }
@@ -189,7 +190,7 @@ impl PendingRows {
             .map(|index| RowIndex(*index))
     }
 
-    /// Like [`PendingRows::find`], where a group may have a row for each internal partition.
+    /// Like [`PendingRows::find`], for groups that may have a separate row per internal partition.
     pub(super) fn find_in(
         &self,
         hash: u64,
@@ -251,11 +252,12 @@ impl PendingRows {
         RowIndex(index)
     }
 
-    /// Finds the session to which a record belongs, whatever merge has of its group. `record` is
-    /// the session that the record makes alone.
+    /// Finds the pending session that a record is certain to join, whatever merge's state for its
+    /// group. `record` is the session that the record would form alone.
     ///
-    /// If the record may meet a session that is closed at `late_at`, it must lie within the pending
-    /// one: merge has added up that one with all that it touched, before the closed one was closed.
+    /// With `may_meet_closed`, the record may touch a session that is closed at `late_at`, so it
+    /// must lie within the pending session. Merge joins the pending session with all that it
+    /// touches before it closes that other one.
     pub fn session(
         &self,
         sessions: &SessionWindows,
@@ -272,7 +274,7 @@ impl PendingRows {
         let time = record.start();
         let touches = time <= span.end()
             && (span.start() <= time || !may_meet_closed && span.start() <= record.end());
-        // A long session is cut at the end of its cell.
+        // Sessions are cut at fixed cell boundaries, so the record must be in the session's cell.
         let cell = sessions.cell(span.start());
         let window = Window::new(span.start(), span.end().min(cell.end()));
         let is_open = window.is_some_and(|window| !window.is_closed_at(late_at));
@@ -280,14 +282,14 @@ impl PendingRows {
         fits.then_some(RowIndex(index))
     }
 
-    /// Makes a session so long that it has another record.
+    /// Extends a session's span to include another record.
     pub fn extend_session(&mut self, row: RowIndex, record: Window) {
         let pane = &mut self.rows[row.0 as usize].pane;
         pane.span = pane.span.hull(record);
     }
 
-    /// Adds a session that [`PendingRows::session`] has not found. It takes the place of the
-    /// group's last one.
+    /// Adds a session after [`PendingRows::session`] has found none. Lookups of the group then find
+    /// this session instead of its previous one.
     pub fn insert_session(
         &mut self,
         hash: u64,
@@ -313,21 +315,22 @@ impl PendingRows {
         self.rows[row.0 as usize].internal_partition
     }
 
-    /// Adds a record to a row, by the function `add`.
+    /// Counts a record in a row, and calls `add` to add its values.
     #[inline]
     pub fn update(&mut self, row: RowIndex, is_large: bool, add: impl FnOnce(&mut RowState<'_>)) {
         self.records[row.0 as usize] += 1;
         self.change(row, is_large, add);
     }
 
-    /// Counts a record for each of these rows. Its values are added separately.
+    /// Increments the record count of each of these rows. The values are added separately.
     #[inline]
     pub fn count(&mut self, rows: impl Iterator<Item = RowIndex>) {
         let records = &mut self.records[..];
         rows.for_each(|row| records[row.0 as usize] += 1);
     }
 
-    /// Adds records to one summary of their rows. Returns the first record for which `add` fails.
+    /// Adds each record to its row's summary number `summary`. Stops at, and returns, the first
+    /// record for which `add` returns false.
     #[inline]
     pub fn summarise(
         &mut self,
@@ -339,7 +342,7 @@ impl PendingRows {
         records.find(|(at, row)| !add(*at, &mut summaries[row.0 as usize * width + summary]))
     }
 
-    /// Adds values of a record that is counted already.
+    /// Calls `add` to add the values of a record that has already been counted.
     #[inline]
     pub fn change(&mut self, row: RowIndex, is_large: bool, add: impl FnOnce(&mut RowState<'_>)) {
         let index = row.0 as usize;
@@ -382,14 +385,14 @@ impl PendingRows {
         }
     }
 
-    /// How many rows there are: the place in order of whatever arrives now.
+    /// The number of rows, which is also the arrival order of the next row or late candidate.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Passes every row (internal partition, pane, time, place in order, group, and a function that
-    /// writes its accumulators) to `each`, in the order of insertion. Then removes all rows but
-    /// keeps the memory for the next ones.
+    /// Passes every row (internal partition, pane, time, arrival order, group, and a function that
+    /// writes its accumulators) to `each`, in insertion order. Then removes all rows, but keeps the
+    /// allocations.
     pub fn drain(
         &mut self,
         mut each: impl FnMut(i32, &Pane, RowTime, usize, &[u8], &dyn Fn(&mut Vec<u8>)),

@@ -1,10 +1,11 @@
 //! Pre-aggregates source records on another broker or thread, on behalf of a job's combiner.
 //!
-//! The leader of a source partition does not know the job's watermark. But that is never above the
+//! The leader of a source partition does not have the job's watermark. But that is never above the
 //! partition's own, so a record that is on time by the partition's watermark is on time for the
 //! job. A [`PreAggregator`] aggregates such records into partials. All other records, including
-//! unreadable ones, are *leftovers*: they are sent whole, and the combiner classifies them. So a
-//! pre-aggregate has the same effect as its records, and a lost or refused one costs only time.
+//! unreadable ones, are *leftovers*: they are sent unaggregated, and the combiner classifies them.
+//! So a pre-aggregate has the same effect as its records, and a lost or rejected one costs only
+//! time.
 //!
 //! ```text
 //! format   records in, filtered, rows unsigned
@@ -46,23 +47,22 @@ pub struct PreAggregateStart {
     watermark: i64,
     sources: BTreeMap<i32, SourceStart>,
     scope: Scope,
-    /// This flag and the next are always true. Without them, a broker of 0.1.6 omits the last
+    /// `observes` and `counts` are always true. Without them, a broker of 0.1.6 omits the last
     /// fields of its pre-aggregate.
     observes: bool,
     counts: bool,
-    /// The classes of values that need no exemplar.
+    /// The classes of values that the combiner already knows, which need no further exemplar.
     classes: Vec<Vec<u8>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lookups: Option<LookupStart>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     floor: Option<i64>,
-    /// The time skew of each source partition.
+    /// Each source partition's event time minus Kafka timestamp, in the order of `sources`.
     skews_ms: Vec<i64>,
 }
 
 impl PreAggregateStart {
-    /// The arguments of [`super::broadcast::TableLoader::seek`], if the pre-aggregate can have
-    /// lookups.
+    /// The arguments for [`super::broadcast::TableLoader::seek`]; `None` without broadcast tables.
     pub fn tables(&self) -> Option<(Vec<TableExtent>, i64)> {
         let lookups = self.lookups.as_ref().filter(|it| !it.extents.is_empty())?;
         Some((lookups.extents.clone(), self.watermark))
@@ -86,7 +86,7 @@ struct SourceStart {
 /// The partials and leftovers of consecutive records of some source partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreAggregate {
-    /// The number of records, without the leftovers.
+    /// The number of records read, excluding leftovers.
     records_in: u64,
     filtered: u64,
     rows: u64,
@@ -127,7 +127,7 @@ struct Share {
 
 /// Builds a [`PreAggregate`].
 pub struct PreAggregator {
-    /// Is assigned one source partition at a time, so that it classifies by that one's watermark.
+    /// Holds one source partition at a time, so that it classifies by that partition's watermark.
     combiner: Combiner,
     sources: BTreeMap<i32, Source>,
     watermark: i64,
@@ -176,7 +176,7 @@ impl PreAggregator {
             .collect()
     }
 
-    /// See [`Combiner::end_offset`].
+    /// The offset at which to stop reading a partition. See [`Combiner::end_offset`].
     pub fn end_offset(&self, partition: i32) -> i64 {
         let readable_to = self.sources.get(&partition).map(|it| it.readable_to);
         (self.combiner.end_offset(partition)).min(readable_to.unwrap_or(i64::MAX))
@@ -195,8 +195,8 @@ impl PreAggregator {
         self.leftovers > 0
     }
 
-    /// Lets `read` add records of one source partition. It must not flush: the pre-aggregate is
-    /// complete when the combiner is full.
+    /// Calls `read` to add records of one source partition. `read` must not flush: the
+    /// pre-aggregate is complete when the combiner is full.
     pub fn read<T>(
         &mut self,
         partition: i32,
@@ -204,7 +204,7 @@ impl PreAggregator {
     ) -> Result<T, CombineError> {
         let missing = || CombineError::NotAssigned(partition);
         let mut source = self.sources.remove(&partition).ok_or_else(missing)?;
-        // A record with a usable event time clears this flag.
+        // Use `is_quiet` to detect activity: any record with a usable event time clears it.
         source.is_quiet = true;
         self.combiner.watermark = self.watermark.max(source.state.watermark);
         self.combiner.sources.insert(partition, source);
@@ -337,7 +337,7 @@ impl Combiner {
             self.encoded_bytes += share.records.iter().map(Bytes::len).sum::<usize>();
             internal.builder.add_records(share.records);
         }
-        // The partials combine the records of all runs, so no flush may come between two runs.
+        // Lift the memory limit: the partials mix all runs, so no flush may fall between two runs.
         let bytes_max = std::mem::replace(&mut self.config.pending_bytes_max, usize::MAX);
         let added = (pre_aggregate.runs.iter()).try_for_each(|run| self.add_run(run, now_ms));
         self.config.pending_bytes_max = bytes_max;
@@ -372,7 +372,8 @@ impl Combiner {
     }
 
     fn add_run(&mut self, run: &Run, now_ms: i64) -> Result<(), CombineError> {
-        // The other broker's replica may still have records that this broker has deleted.
+        // Expect no missed offsets: the other broker's replica may have records deleted on this
+        // one.
         self.expect_missed(run.source, Vec::new());
         if let Some(source) = self.sources.get_mut(&run.source) {
             source.source_counts.add(&run.source_counts);
@@ -402,7 +403,8 @@ impl Combiner {
         }
     }
 
-    /// In a pre-aggregator, keeps the record as a leftover and returns true. Otherwise false.
+    /// In a pre-aggregator, stores the record as a leftover and returns true. Otherwise returns
+    /// false.
     #[cold]
     pub(super) fn leaves_over(
         &mut self,
@@ -416,7 +418,7 @@ impl Combiner {
         let headers = Vec::from_iter(record.headers.map_while(Result::ok));
         let mut builder = BatchBuilder::new().base_offset(record.offset);
         builder.push(record.timestamp, record.key, record.value, &headers);
-        // If the batch cannot be built, the combiner cannot open it and refuses the pre-aggregate.
+        // On failure, store an empty batch, which makes the combiner reject the pre-aggregate.
         let batch = builder.build().unwrap_or_default();
         self.encoded_bytes += batch.len();
         leftovers.push(Leftover {
@@ -430,7 +432,7 @@ impl Combiner {
 }
 
 impl PreAggregate {
-    /// False if reading the records would have cost the combiner less than this pre-aggregate.
+    /// True if applying this pre-aggregate costs the combiner less than reading its records.
     pub fn saves_work(&self) -> bool {
         /// A leftover costs the combiner about as much as reading this many records.
         const LEFTOVER_RECORDS: usize = 8;

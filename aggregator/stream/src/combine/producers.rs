@@ -1,15 +1,15 @@
-//! Waits for producers that still send to a broker whose machine has vanished.
+//! Waits for producers whose requests are stuck on a broker whose machine has failed.
 //!
-//! Their records arrive once their requests have timed out, up to a minute after those of others.
-//! A job that would drop them holds its watermark. A job that revises its windows goes on, and the
-//! rules on its results hold back only the alerts that missing records would cause.
+//! Their records arrive once those requests have timed out, up to a minute after other producers'
+//! records. A job that would drop them as late holds its watermark. A job that revises its windows
+//! continues, and the rules on its results delay only the alerts that missing records would cause.
 
 use streamgauge_aggregates::watermark::UNORDERED;
 
 use super::Combiner;
 
 impl Combiner {
-    /// Stops the records of a partition from moving its watermark, or lets them move it again. The
+    /// Freezes a partition's watermark while `is_held`, and lets it catch up afterwards. The
     /// partition must have no [disorder](Combiner::set_disorder) of its own.
     pub fn hold_watermark(&mut self, source_partition: i32, is_held: bool, now_ms: i64) {
         let Some(source) = self.sources.get_mut(&source_partition) else {
@@ -26,8 +26,8 @@ impl Combiner {
         }
     }
 
-    /// Holds a partition's watermark if an earlier combiner has left it behind the records up to
-    /// this time, other than for their history. Returns true if so.
+    /// Resumes an earlier combiner's watermark hold, and returns true, if the partition's watermark
+    /// lags behind the records up to `newest_ms` for another reason than unread history.
     pub fn resume_hold(&mut self, source_partition: i32, newest_ms: i64) -> bool {
         let bound_ms = self.job.max_out_of_orderness_ms;
         let source = self.sources.get_mut(&source_partition).filter(|it| {
@@ -42,7 +42,7 @@ impl Combiner {
         })
     }
 
-    /// Tells rules whether senders may still hold records back because of an outage.
+    /// Sets whether producers may still be delayed by an outage, for the job's alert rules.
     pub fn await_producers(&mut self, are_awaited: bool) {
         self.awaits_producers = are_awaited;
     }

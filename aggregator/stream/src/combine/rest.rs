@@ -1,5 +1,6 @@
-//! The times until which a plain windowed aggregation can have no result, so that its task may
-//! sleep. Only the end of a window gives one: by an event time, or by the clock on a quiet stream.
+//! Computes when a plain windowed aggregation can next have a result, so that its task can sleep
+//! until then. Only the end of a window produces one: by event time, or by the clock on a quiet
+//! stream.
 
 use streamgauge_aggregates::emission::Emission;
 use streamgauge_aggregates::watermark::WATERMARK_MIN;
@@ -9,8 +10,9 @@ use streamgauge_physical_plan::plan::EventTime;
 use super::Combiner;
 
 impl Combiner {
-    /// A text that is equal for jobs which read the same event time of a record. `None` if a record
-    /// that ends no window can give a result which must not wait for the next flush.
+    /// A key that is equal for jobs which extract the same event time from a record. `None` if
+    /// reading cannot be deferred, because a record that closes no window may produce an urgent
+    /// result.
     pub fn deferrable_time(&self) -> Option<String> {
         let plan = &*self.job;
         let is_plain = plan.tree.as_ref().is_some_and(|it| it.is_plain_window())
@@ -25,8 +27,8 @@ impl Combiner {
         (is_plain && waits).then(|| format!("{:?} {}", plan.source.format, plan.event_time.text()))
     }
 
-    /// The least event time that can end the next window. It has passed while the window that the
-    /// watermark is in has a result by the clock, which any record revises.
+    /// The least event time that can close the next window. `i64::MIN` if that window was already
+    /// emitted by the clock, since any record then revises it.
     pub fn closing_event_ms(&self) -> i64 {
         let reported = self.internals.iter().map(|it| it.told_to_report).max();
         let end = self.next_end(self.watermark);
@@ -41,8 +43,8 @@ impl Combiner {
         self.sources.values().all(|source| source.is_quiet)
     }
 
-    /// The first time after `after_ms` at which the stream becomes quiet, or the clock ends a
-    /// window of a quiet one.
+    /// The first clock time after `after_ms` at which the stream becomes quiet or, if it already
+    /// is, at which its next window ends.
     pub fn closing_clock_ms(&self, after_ms: i64) -> i64 {
         let Some(timeout_ms) = self.job.idle_timeout_ms() else {
             return i64::MAX;
@@ -57,8 +59,8 @@ impl Combiner {
         end.map_or(i64::MAX, |it| it.saturating_add(bound_ms))
     }
 
-    /// Call this if the last records of a partition had arrived by this time, before they were
-    /// read. Its idle timeout counts from there.
+    /// Backdates a partition's last activity to `at_ms`, by when its last records had arrived. Its
+    /// idle timeout then counts from that time instead of from when they were read.
     pub fn note_arrival(&mut self, source_partition: i32, at_ms: i64) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             source.active_at_ms = source.active_at_ms.min(at_ms);

@@ -1,7 +1,7 @@
-//! Marks the revisions of a source job's results, if this job takes each of them as a new row.
+//! Marks results as incomplete when this job treats an upstream job's revisions as new rows.
 //!
-//! A revision has the key and the timestamp of an earlier result. Merge marks only those that are
-//! behind the watermark.
+//! A revision has the same key and timestamp as an earlier result. Merge itself marks only the
+//! revisions that are behind the watermark.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,22 +12,23 @@ use streamgauge_protocol::batch::{BatchRecords, RecordRef};
 
 use super::Combiner;
 
-/// For each source partition.
+/// The maximum number of results remembered per source partition.
 const RESULTS_MAX: usize = 1 << 14;
 
-/// The latest results of a source partition.
+/// The most recent upstream results read from a source partition, kept to detect revisions.
 #[derive(Debug)]
 pub(super) struct SeenResults {
-    /// The timestamp and the hash of the key.
+    /// The timestamp and the key hash of each remembered result.
     latest: BTreeSet<(i64, u64)>,
     /// Results up to this timestamp may be missing: evicted, or read before a restart.
     unknown_to_ms: i64,
-    /// The most by which a result's event time is before its timestamp.
+    /// The maximum by which a result's event time precedes its timestamp.
     lag_ms: i64,
 }
 
 impl SeenResults {
-    /// The cause of the record's mark, unless it is the first result of its key.
+    /// Remembers a result. Returns the cause for an incompleteness mark if it is, or may be, a
+    /// revision.
     fn add(&mut self, record: &RecordRef<'_>) -> Option<Loss> {
         let mut hasher = DefaultHasher::new();
         record.key.hash(&mut hasher);
@@ -45,8 +46,8 @@ impl SeenResults {
 }
 
 impl Combiner {
-    /// Has the revisions in an assigned partition marked. `newest_ms` is the latest event time that
-    /// was read from it before a restart.
+    /// Enables revision detection for an assigned partition. `newest_ms` is the latest event time
+    /// that was read from it before a restart.
     pub fn mark_revisions(&mut self, partition: i32, lag_ms: i64, newest_ms: Option<i64>) {
         if let Some(source) = self.sources.get_mut(&partition) {
             source.results = Some(SeenResults {
@@ -57,7 +58,8 @@ impl Combiner {
         }
     }
 
-    /// Takes the records that were folded up to an offset. Call this before the source moves there.
+    /// Checks the records folded up to `to_offset` for revisions, and marks their times as
+    /// incomplete. Call this before the source's `next_offset` is advanced.
     pub(super) fn note_results(&mut self, partition: i32, records: &BatchRecords, to_offset: i64) {
         if let Some(source) = self.sources.get_mut(&partition)
             && let Some(results) = &mut source.results
@@ -67,7 +69,8 @@ impl Combiner {
             for record in records.filter(|it| (source.next_offset..to_offset).contains(&it.offset))
             {
                 if let Some(cause) = results.add(&record) {
-                    // The event time is the start of the window, its last millisecond, or its end.
+                    // Mark a range, as the event time may be the window's start, last millisecond
+                    // or end.
                     let from_ms = record.timestamp.saturating_sub(results.lag_ms);
                     (first.offset_counts.lost).add(
                         cause,

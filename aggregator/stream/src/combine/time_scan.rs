@@ -11,17 +11,18 @@ use streamgauge_formats::decode::reading::{Reading, Split};
 use streamgauge_physical_plan::plan::{PlainTime, Plan, Scratch};
 use streamgauge_protocol::batch::{BatchRecords, RecordRef};
 
-/// Where an offset range of a source partition has out-of-order records.
+/// The positions of out-of-order records in an offset range of a source partition.
 #[derive(Debug)]
 pub struct TimeScan {
-    /// Sorted by offset, and so by watermark.
+    /// The limits on the watermark, in ascending order of both offset and watermark.
     pub(super) watermark_holds: VecDeque<WatermarkHold>,
     latest_ms: i64,
-    /// Like `latest_ms`, without the times that are too far ahead to move the watermark.
+    /// The latest event time, ignoring times that are too far ahead to advance the watermark.
     pub(super) latest_usable_ms: i64,
     disorder_ms: i64,
-    /// 1 if a record with the same time as an earlier one counts as out of order, else 0. The
-    /// earlier one may close a session that ends at this time, which the record would continue.
+    /// 1 for jobs with sessions, else 0. With 1, a record with the same time as an earlier one
+    /// counts as out of order, since the earlier one may close a session that the record would
+    /// extend.
     margin_ms: i64,
 }
 
@@ -39,20 +40,20 @@ pub struct ScanSplit {
     offsets: Range<i64>,
     usable_to_ms: i64,
     margin_ms: i64,
-    /// The least event time of an unfiltered record. The next field has that of an out-of-order
-    /// one.
+    /// The least event time of an unfiltered record. `least_behind_ms` covers only out-of-order
+    /// ones.
     least_ms: i64,
     least_behind_ms: i64,
     latest_ms: i64,
     latest_usable_ms: i64,
     disorder_ms: i64,
     missing_schema: Option<i32>,
-    /// After [`ScanSplit::decoding_all`]: the least time of any record, also of a filtered one.
+    /// The least event time including filtered records. Set only by [`ScanSplit::decoding_all`].
     least_of_all_ms: Option<i64>,
 }
 
 impl TimeScan {
-    /// `latest_ms` bounds the event times of the records before the scanned range.
+    /// Starts a scan. `latest_ms` is an upper bound on the event times before the scanned range.
     pub fn new(plan: &Plan, latest_ms: i64) -> TimeScan {
         TimeScan {
             watermark_holds: VecDeque::new(),
@@ -170,7 +171,7 @@ impl ScanSplit {
         }
     }
 
-    /// The least event time and the maximum out-of-orderness.
+    /// The least event time and the maximum out-of-orderness. Requires `decoding_all`.
     pub fn least_time(&self) -> Option<(i64, i64)> {
         Some((
             self.least_of_all_ms.filter(|it| *it < i64::MAX)?,
@@ -183,13 +184,13 @@ impl ScanSplit {
         self.offsets.end
     }
 
-    /// If set, the split has ended early, at a record that needs this schema.
+    /// The id of a missing schema, if the split ended early at a record that needs it.
     pub fn missing_schema(&self) -> Option<i32> {
         self.missing_schema
     }
 
-    /// The fast path, which decodes no record. It finds all event times, and maybe other times too.
-    /// Returns false, and changes nothing, unless all these times are in order.
+    /// The fast path, which scans for times without decoding records. It finds all event times, and
+    /// possibly other times. Returns false, and changes nothing, unless they are all in order.
     fn add_if_ordered(&mut self, plan: &Plan, records: &BatchRecords) -> bool {
         let (mut first_ms, mut latest_ms) = (i64::MAX, self.latest_ms);
         let mut has_ties = false;
@@ -245,7 +246,7 @@ impl ScanSplit {
                 .disorder_ms
                 .max(self.latest_usable_ms.saturating_sub(time_ms));
         }
-        // A time that is too far ahead now may be usable by the time that the job reads it.
+        // Include times that are too far ahead, as they may be valid when the job reads them.
         self.latest_ms = self.latest_ms.max(time_ms);
         if time_ms <= self.usable_to_ms {
             self.latest_usable_ms = self.latest_usable_ms.max(time_ms);

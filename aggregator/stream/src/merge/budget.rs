@@ -1,15 +1,15 @@
 //! The limits on a merger's state.
 //!
-//! **Between batches.** A batch with rows is not applied while the state is past a limit. Past the
-//! broker's limit, there is an exception for a batch that ends a window, because that frees state.
-//! The exception ends a quarter above the task's share of the broker's memory.
+//! **Between batches.** A batch with rows is not applied while the state exceeds a limit. The
+//! broker's limit makes an exception for a batch that ends a window, because that frees state. The
+//! exception applies up to 25% above the task's share of the broker's memory.
 //!
-//! **A drain.** Waiting batches pass all limits if they [expire more keys](super::lookahead) than
-//! they add. Only the task's share of the memory still counts, with a margin.
+//! **A drain.** Waiting batches may exceed all limits if they [expire more keys](super::lookahead)
+//! than they add. Only the task's share of the memory still applies, with a margin.
 //!
-//! **Within a batch.** Joins and patterns can multiply a batch's rows without bound. So a batch
-//! has a ceiling, a little above the limit, and is interrupted when the state passes it. The limits
-//! decide only when the work is done and never what it gives, so a replay may have other ones.
+//! **Within a batch.** Joins and patterns can multiply a batch's rows without bound. So a batch has
+//! a ceiling slightly above the limit, and is interrupted when the state exceeds it. The limits
+//! affect only when work is done, never its results, so a replay may use different limits.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use streamgauge_protocol::batch::BatchRecords;
 use super::{MergeError, Merger};
 use crate::state::size::StateSize;
 
-/// How far any batch may take the state past its limits.
+/// The amount by which any batch may take the state above its limits.
 const EXCESS: Amount = Amount {
     bytes: 4 << 20,
     groups: 10_000,
@@ -30,11 +30,11 @@ const EXCESS: Amount = Amount {
 /// A drain may exceed the task's share of the memory by a quarter, but at least by this much.
 const DRAIN_BYTES_MIN: usize = 32 << 20;
 
-/// The least memory of a row in an inbox, and a generous estimate of the key that it may become.
+/// The minimum memory of a queued row. `KEY_BYTES` is a generous estimate for the key it may add.
 const ROW_BYTES_MIN: usize = 48;
 const KEY_BYTES: usize = 512;
 
-/// After this much growth, the caller gets the chance to lower the limit.
+/// The state growth after which a portion of work ends, so that the caller can lower the limit.
 const PORTION_BYTES: usize = 8 << 20;
 
 /// An amount of state.
@@ -52,26 +52,26 @@ impl Amount {
 
 #[derive(Debug, Default)]
 pub(super) struct Budget {
-    /// See [`Merger::set_limits`].
+    /// The limits in the job's declaration; see [`Merger::set_limits`].
     declared: Limits,
-    /// See [`Merger::set_memory_bytes_max`].
+    /// The task's share of the broker's memory; see [`Merger::set_memory_bytes_max`].
     memory_bytes_max: Option<usize>,
-    /// See [`Merger::set_relieved`].
+    /// True if an upcoming batch will free state by ending a window; see [`Merger::set_relieved`].
     is_relieved: bool,
-    /// See [`Merger::set_draining`].
+    /// True if upcoming batches expire more keys than they add; see [`Merger::set_draining`].
     is_draining: bool,
     /// The number of drains since the state was last within its limits.
     pub drains: u32,
     /// The size of the state once the rows of the last batch were added.
     start: StateSize,
-    /// How far that batch may take the state past this size, or past a limit if that is higher.
+    /// How far the last batch may grow the state above `start`, or above a limit if that is higher.
     excess: Amount,
-    /// The size at which the present portion of work ends.
+    /// The state size at which the current portion of work ends.
     pub room: Amount,
 }
 
 impl Merger {
-    /// Changes the bound from [`super::MergerConfig`].
+    /// Replaces the state size limit from [`super::MergerConfig`].
     pub fn set_state_bytes_max(&mut self, bytes: usize) {
         self.config.state_bytes_max = bytes;
     }
@@ -81,19 +81,19 @@ impl Merger {
         self.budget.memory_bytes_max = Some(bytes);
     }
 
-    /// The state in memory, and the reserve for snapshots of its large groups.
+    /// The bytes of state in memory, plus the reserve for snapshots of its large groups.
     pub fn memory_bytes(&self) -> usize {
         self.state_bytes().memory
     }
 
-    /// The lower of the broker's limits.
+    /// The lower of the broker's two limits: the task's memory share and `state_bytes_max`.
     pub(super) fn memory_limit(&self) -> usize {
         let memory = self.budget.memory_bytes_max.unwrap_or(usize::MAX);
         memory.min(self.config.state_bytes_max)
     }
 
-    /// The size that the state may have by the broker's limits. These count the indexes of runs,
-    /// but no cells that can go to disk.
+    /// The maximum state size under the broker's limits. The indexes of sorted runs count towards
+    /// those limits, but cached entries that can spill to disk do not.
     fn state_bytes_max(&self) -> usize {
         let memory = self.budget.memory_bytes_max.unwrap_or(usize::MAX);
         let available = memory.saturating_sub(self.operator.reserved_bytes());
@@ -102,41 +102,41 @@ impl Merger {
             .saturating_sub(self.index_bytes())
     }
 
-    /// False if the state must not grow, even if a window is about to end.
+    /// True if the state may still grow to end a window: up to 25% above the task's memory share.
     fn has_memory_for_relief(&self) -> bool {
         let bytes_max = self.budget.memory_bytes_max;
         bytes_max.is_none_or(|bytes| self.state_bytes().pinned <= bytes.saturating_add(bytes / 4))
     }
 
-    /// Sets the limits of the job's declaration. Past one of them, no batch with rows is applied,
-    /// even if it ends a window.
+    /// Sets the limits of the job's declaration. While one is exceeded, no batch with rows is
+    /// applied, even if it ends a window.
     pub fn set_limits(&mut self, limits: Limits) {
         self.budget.declared = limits;
     }
 
-    /// Says whether the next batches lead up to one for which [`Merger::is_relief`] holds. They are
-    /// then applied even if the state is past the bound from [`super::MergerConfig`].
+    /// Sets whether the next batches lead up to one for which [`Merger::is_relief`] holds. They are
+    /// then applied even if the state exceeds the limit from [`super::MergerConfig`].
     pub fn set_relieved(&mut self, is_relieved: bool) {
         self.budget.is_relieved = is_relieved;
     }
 
-    /// Says whether the next batches lead up to one for which [`Merger::is_worth_draining`] holds.
+    /// Sets whether the next batches lead up to one for which [`Merger::is_worth_draining`] holds.
     pub fn set_draining(&mut self, is_draining: bool) {
         let was_draining = std::mem::replace(&mut self.budget.is_draining, is_draining);
         self.budget.drains += u32::from(is_draining && !was_draining);
     }
 
-    /// False if the state must not grow, even if its keys are about to expire.
+    /// True if the state is within the memory margin for a drain, so it may grow until its keys
+    /// expire.
     pub fn may_drain(&self) -> bool {
         self.budget.memory_bytes_max.is_none_or(|bytes| {
             self.state_bytes().pinned <= bytes.saturating_add(DRAIN_BYTES_MIN.max(bytes / 4))
         })
     }
 
-    /// True if the batch, a later one of the log, ends a window. The state then becomes smaller, so
-    /// it is worth applying the batches up to there even if the state is full. `ahead` has the
-    /// latest offset ranges, by source partition, of the batches between, and gets those of this
-    /// one.
+    /// True if `batch`, a later batch in the log, ends a window. That shrinks the state, so the
+    /// batches up to it are worth applying even if the state is full. `ahead` holds each source
+    /// partition's latest offset range in the batches in between, and is updated from this batch.
     pub fn is_relief(&self, batch: &Bytes, ahead: &mut BTreeMap<i32, OffsetRange>) -> bool {
         let Ok(records) = BatchRecords::open(batch, self.config.decompressed_bytes_max) else {
             return false;
@@ -148,13 +148,14 @@ impl Merger {
             return self.relieves_state(watermark);
         }
         let first = records.iter().next().and_then(Result::ok);
-        // The records of checkpoints have keys.
+        // Skip checkpoint records, which have keys.
         let first = first.filter(|record| record.key.is_none());
         let header = first.and_then(|record| decode_header(record.value?).ok());
         header.is_some_and(|header| self.relieves_state(self.watermark_ahead(header, ahead)))
     }
 
-    /// The watermark after a later batch. For `ahead`, see [`Merger::is_relief`].
+    /// The watermark after applying the later batch with `header`. For `ahead`, see
+    /// [`Merger::is_relief`].
     pub(super) fn watermark_ahead(
         &self,
         mut header: PartialHeader,
@@ -172,8 +173,8 @@ impl Merger {
         self.watermark_after(&header)
     }
 
-    /// Sets the ceiling of a batch whose rows have been added to a state of the size `before`.
-    /// `waiting` is what the rows in its steps will add.
+    /// Sets the size ceiling for the rest of a batch, after its rows were added to a state of size
+    /// `before`. `waiting` is the amount that the rows in its queued steps will add.
     pub(super) fn begin_steps(&mut self, before: StateSize, waiting: Amount) {
         let start = self.operator.size();
         if !self.budget.is_draining && self.fits(before) {
@@ -184,8 +185,8 @@ impl Merger {
             bytes: waiting.bytes + keys.bytes,
             groups: waiting.groups + keys.groups,
         };
-        // Events move from their queue to the next stage, where they may take more memory.
-        // Overlapping windows build a running total for each group when they first report.
+        // Allow for further growth: queued events may take more memory in the next stage, and
+        // overlapping windows build a running total for each group when they first emit.
         let has_nodes = self
             .job
             .tree
@@ -202,7 +203,7 @@ impl Merger {
         };
     }
 
-    /// Lets the next steps take the state to any size.
+    /// Removes the size ceiling for the next steps.
     pub(super) fn lift_ceiling(&mut self) {
         self.budget.excess = Amount {
             bytes: usize::MAX,
@@ -210,8 +211,9 @@ impl Merger {
         };
     }
 
-    /// With a TTL, the ceiling has room for a key of each new row in each node. An interrupted
-    /// batch could never be drained, because no later one is read meanwhile.
+    /// The extra ceiling for a job with a TTL: one key per new row in each node. It avoids
+    /// interrupting a batch, which could then never be drained, since no later batch is read
+    /// meanwhile.
     fn room_for_keys(&self, added_bytes: usize) -> Amount {
         let tree = self.job.tree.as_ref();
         let tree = tree.filter(|it| it.times_to_live_ms().next().is_some());
@@ -222,7 +224,8 @@ impl Merger {
         }
     }
 
-    /// Begins a portion of the last batch's steps, unless the state is past the ceiling.
+    /// Sets the size limit for the next portion of the batch's steps. Fails if the state exceeds
+    /// the batch's ceiling.
     pub(crate) fn begin_portion(&mut self) -> Result<(), MergeError> {
         let Budget {
             declared,
@@ -263,11 +266,12 @@ impl Merger {
             .has_due(late_at, self.floor().unwrap_or(late_at))
     }
 
-    /// True if so much ends that the state may be too large for a moment.
+    /// True if advancing to `watermark_after` frees state, and may briefly exceed the broker's
+    /// limit to do so.
     fn relieves_state(&self, watermark_after: i64) -> bool {
         let state_bytes_max = self.state_bytes_max();
-        // Where windows overlap, nearly every batch ends one, and that frees little. Flows drop
-        // their records just as slowly.
+        // Allow only 25% extra for overlapping windows: nearly every batch ends one, which frees
+        // little. Flows drop their records just as slowly.
         let bytes_max = match self.job.windows().has_overlaps() || self.job.sends_events() {
             true => state_bytes_max.saturating_add(state_bytes_max.min(self.memory_limit()) / 4),
             false => usize::MAX,
@@ -279,7 +283,7 @@ impl Merger {
             && self.frees_state(watermark_after)
     }
 
-    /// Fails if the next batch must wait.
+    /// Fails with `StateFull` if the next batch must wait because the state exceeds a limit.
     pub(super) fn check_state_bytes(
         &self,
         has_rows: bool,

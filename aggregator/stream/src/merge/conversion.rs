@@ -1,5 +1,5 @@
-//! A change in place: between two batches, all state goes from the
-//! old operator into a new one, in portions.
+//! In-place job changes: between two batches, all state moves from the old operator to a new one, a
+//! portion at a time.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use super::steps::Step;
 use crate::operators::operator::Due;
 use crate::operators::tree::{Converter, Times, TreeOperator};
 
-/// The size of the items that a portion converts.
+/// The number of bytes of state converted in one portion.
 const PORTION_BYTES: Knob<usize> = Knob {
     production: 1 << 20,
     test: 64,
 };
 
-/// The rest of a conversion.
+/// A state conversion in progress, with the old state that remains to be converted.
 #[derive(Debug)]
 pub struct Conversion {
     old: Export,
@@ -29,14 +29,14 @@ pub struct Conversion {
 }
 
 impl Merger {
-    /// The plan of the present state.
+    /// The plan that the current state belongs to.
     pub fn plan(&self) -> &Arc<Plan> {
         &self.job
     }
 
-    /// Goes on under a plan that can continue the state. No
-    /// snapshot may be under way, and [`Merger::go_on`] is next. This changes the outputs, so a
-    /// replay must call it at the same place, with the same `now_ms`.
+    /// Switches to a plan that can take over the state. No snapshot may be in progress, and
+    /// [`Merger::go_on`] must be called next. This changes the outputs, so a replay must call it at
+    /// the same log position, with the same `now_ms`.
     pub fn change_plan(&mut self, plan: Arc<Plan>, now_ms: i64) {
         assert!(self.is_done(), "the batch before has outputs left");
         if plan.state_text() == self.job.state_text() {
@@ -62,7 +62,7 @@ impl Merger {
         let times = Times {
             late_at: plan.late_at(self.watermark),
             latest,
-            // A record from the far future must not keep all keys.
+            // Cap the time, so that one record from the far future cannot keep all keys alive.
             duplicates_to: duplicates_to.min(latest.max(now_ms)),
         };
         let converter = Converter::new(&before, &after, times);
@@ -75,18 +75,19 @@ impl Merger {
             exchange.change_stages(stages);
         }
         self.job = plan;
-        // The limits count the same keys afterwards, but perhaps more bytes for each.
+        // Do not interrupt the conversion: it keeps the same keys, but each may take more bytes.
         self.lift_ceiling();
         let conversion = Box::new(Conversion { old, converter });
         self.steps.push_back(Step::Convert(conversion));
-        // A stage that sends to another reports only at a barrier.
+        // Only the last stage emits here. A stage that sends to another emits only at a barrier.
         let layout = self.job.layout();
         if layout.is_none_or(|it| it.writers().contains(&self.internal_partition)) {
             self.steps.push_back(Step::Report(due));
         }
     }
 
-    /// A total without a TTL takes records from any future. Their watermark would expire all keys.
+    /// Resets the watermarks that are after `time_ms`. An aggregate without a TTL accepts times
+    /// from any future, and such a watermark would expire all keys under the new plan.
     fn forget_times_after(&mut self, time_ms: i64) {
         let offset_ranges = self.sources.values_mut().map(|it| &mut it.state.watermark);
         for watermark in offset_ranges.chain([&mut self.watermark, &mut self.reported_to]) {
@@ -98,7 +99,7 @@ impl Merger {
 }
 
 impl Merger {
-    /// Converts one portion. Returns false if there is more.
+    /// Converts the next portion of the state. Returns true once the conversion is complete.
     pub(crate) fn convert(&mut self, conversion: &mut Conversion) -> Result<bool, CodecError> {
         let items = conversion.old.next(PORTION_BYTES.get());
         let (mut reader, mut converted) = (Reader::new("items", &items), Vec::new());

@@ -1,15 +1,15 @@
-//! The changes that written results have missed, and that are no late records: retractions, rows
-//! that only some of their windows have taken, rows that an outer join, OVER or a pattern has taken
-//! out of order, and table versions that came after their lookups.
+//! Changes, other than late records, that are missing from results already written: retractions,
+//! rows that only some of their windows accepted, rows that an outer join, OVER or a pattern
+//! processed out of order, and table versions that arrived after their lookups.
 
 use streamgauge_aggregates::incomplete::{Incomplete, Loss};
 
 #[derive(Debug, Default)]
 pub struct Dropped {
     pub count: u64,
-    /// The event times of the results.
+    /// The event times of the affected results.
     pub times: Incomplete,
-    /// The length of the longest session that was reported. A loss can change one that ends so much
+    /// The length of the longest session emitted. A loss can affect a session that ends this much
     /// later.
     pub session_ms: i64,
 }

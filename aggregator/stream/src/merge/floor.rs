@@ -1,7 +1,7 @@
-//! The floor of a job whose results late records revise.
+//! The floor (state cleanup time) of a job in which late records revise results.
 //!
-//! The watermark says when a window is emitted, and the floor when it is dropped. Only records
-//! below the floor are late. The floor never falls, and never passes the watermark.
+//! The watermark determines when a window is emitted, and the floor when it is dropped. Only
+//! records below the floor are late. The floor never falls, and never passes the watermark.
 //!
 //! Each merge task [proposes](Merger::wanted_floor) a floor: the watermark that it had a week ago,
 //! or a later time if its closed windows take too much space. Combine puts the greatest into its
@@ -22,18 +22,18 @@ use streamgauge_common::codec::{CodecError, Reader, put_signed, put_unsigned};
 use super::{Merger, Refusal, RefusalReason};
 
 const SAMPLE_INTERVAL_MS: u64 = 3_600_000;
-/// A week, and the hour by which a record may have put the watermark ahead. Hours without a batch
-/// have no sample, so neither an outage nor a step of the clock shortens the week.
+/// Hourly samples for a week, plus the hour by which a record may have put the watermark ahead.
+/// Hours without a batch have no sample, so neither an outage nor a clock jump shortens the week.
 const SAMPLES_MAX: usize = 7 * 24 + 2;
-/// Closed windows that take too much space lose this part of their time span at once.
+/// When closed windows take too much space, the floor rises by one nth of their time span.
 const DROPPED_PARTS: i64 = 8;
-/// No kind of partial record has this number.
+/// The type byte of an exchanged floor. It differs from those of all partial records.
 pub(super) const FLOOR_RECORD: u8 = 255;
 
 #[derive(Debug)]
 pub struct Floor {
     time: i64,
-    /// The broker's clock, each with the watermark before that time. The oldest comes first.
+    /// Pairs of a broker clock time and the watermark before that time, oldest first.
     samples: VecDeque<(i64, i64)>,
     /// The last floor that each task has sent: those of earlier stages, and this one.
     senders: BTreeMap<i32, i64>,
@@ -80,20 +80,20 @@ impl Floor {
 }
 
 impl Merger {
-    /// `None` unless the job [has one](streamgauge_physical_plan::plan::Plan::has_floor).
+    /// The current floor; `None` unless the job [has
+    /// one](streamgauge_physical_plan::plan::Plan::has_floor).
     pub fn floor(&self) -> Option<i64> {
         self.floor.as_ref().map(|floor| floor.time)
     }
 
-    /// Takes [`crate::combine::offset_counts::OffsetCounts::first_time_ms`] before a batch,
-    /// and returns the least so far. Snapshots lack it, so the caller passes that again after a
-    /// restart.
+    /// Records [`crate::combine::offset_counts::OffsetCounts::first_time_ms`] before a batch, and
+    /// returns the minimum so far. It is not in snapshots, so pass it again after a restart.
     pub fn note_first_time(&mut self, time_ms: Option<i64>) -> Option<i64> {
         self.first_ms = self.first_ms.into_iter().chain(time_ms).min();
         self.first_ms
     }
 
-    /// The size of the state that is kept down to the floor.
+    /// The size of the closed state, which is kept until the floor passes it.
     pub fn closed_bytes(&self) -> usize {
         self.operator.closed_state().bytes
     }
@@ -108,10 +108,10 @@ impl Merger {
         self.floor.is_some() && is_mostly_closed(self.operator.cached().logical_bytes)
     }
 
-    /// The time for [`crate::combine::Combiner::raise_floor`], if the floor should rise.
-    /// `bytes_max` bounds [`Merger::closed_bytes`].
+    /// Returns the time for [`crate::combine::Combiner::raise_floor`], if the floor should rise.
+    /// `bytes_max` is the limit on [`Merger::closed_bytes`].
     pub fn wanted_floor(&self, bytes_max: usize) -> Option<i64> {
-        // Within a batch, state below the floor may be left.
+        // Propose nothing in the middle of a batch: state below the floor may not be dropped yet.
         let floor = self.floor.as_ref().filter(|_| self.is_done())?;
         let oldest = floor.samples.front().map(|(_, watermark)| *watermark);
         let by_age = oldest.filter(|_| floor.samples.len() >= SAMPLES_MAX);
@@ -122,13 +122,13 @@ impl Merger {
         by_age.max(by_size).filter(|wanted| *wanted > floor.time)
     }
 
-    /// Windows that are closed at this time get no more records.
+    /// The lateness cutoff: windows that are closed at this time accept no more records.
     pub(crate) fn late_at(&self) -> i64 {
         let floor = self.floor().filter(|_| self.watermark <= END_OF_TIME / 2);
         floor.unwrap_or_else(|| self.job.late_at(self.watermark))
     }
 
-    /// Refuses the batch of a combiner that has not heard of another one's higher floor.
+    /// Refuses a batch whose floor is below the current one, which another combiner has raised.
     pub(super) fn floor_refusal(
         &self,
         combiner_id: i32,
@@ -152,14 +152,15 @@ impl Merger {
         }
     }
 
-    /// The next report drops the windows below the new floor.
+    /// Raises the floor, at most to the watermark. The next report drops the windows below it.
     pub(super) fn raise_floor(&mut self, time: i64) {
         if let Some(floor) = &mut self.floor {
             floor.time = floor.time.max(time.min(self.watermark));
         }
     }
 
-    /// Call this before a barrier. A floor follows the rows that were made under the one before it.
+    /// Sends the floor to later stages if it has risen. Call this before a barrier, so that a new
+    /// floor follows the rows that were produced under the previous one.
     pub(super) fn send_floor(&mut self) {
         let own = self.internal_partition;
         if let Some((floor, exchange)) = self.floor.as_mut().zip(self.exchange.as_mut())
@@ -176,7 +177,7 @@ impl Merger {
         }
     }
 
-    /// Takes the rest of a record that begins with [`FLOOR_RECORD`].
+    /// Stores a sender's floor. `record` is what follows the [`FLOOR_RECORD`] byte.
     pub(super) fn receive_floor(&mut self, record: &[u8]) -> Result<(), CodecError> {
         let mut reader = Reader::new("exchanged floor", record);
         let (sender, time) = (reader.signed32()?, reader.signed()?);

@@ -1,4 +1,4 @@
-//! Replays the batches of the first release by its own rules.
+//! Replays batches that the first release wrote, using that release's rules.
 //!
 //! That release may have written outputs of a batch already, and the runtime skips them by their
 //! sequence numbers. So a replay must give exactly the same outputs. Two rules have changed since:
@@ -17,14 +17,14 @@ use crate::merge::steps::Step;
 use crate::merge::{DeadLetterRecord, LateRecord, MergeError, Merger, Outputs};
 use crate::state::size::StateSize;
 
-/// True if these are the records of such a batch.
+/// True if these are the records of a batch that the first release wrote.
 pub(super) fn is_batch(values: &[&[u8]]) -> bool {
     values.first().is_some_and(|first| legacy::is_header(first))
 }
 
 impl Merger {
-    /// [`Merger::apply`] for such a batch. It is applied whatever the size of the state: the first
-    /// release had a limit, and no such batches are written any more.
+    /// [`Merger::apply`] for a batch of the first release. It ignores the state size limit: that
+    /// release had its own limit, and such batches are no longer written.
     pub(super) fn apply_legacy(
         &mut self,
         base_offset: i64,
@@ -63,7 +63,8 @@ impl Merger {
         Ok(outputs)
     }
 
-    /// `others` is the watermark of the sources of other combiners.
+    /// Applies one partial of a legacy batch. `others` is the watermark of other combiners'
+    /// sources.
     fn add_legacy(
         &mut self,
         partial: Partial<'_>,

@@ -1,10 +1,11 @@
-//! Finds out whether a job with a TTL gets over a limit by going on.
+//! Checks whether a job with a TTL can get back under a state limit by applying more batches.
 //!
-//! Only the batches that wait can move the watermark that expires the state. So they are *drained*
-//! up to one after which all keys held now have expired, if the keys that they leave are fewer.
+//! Only the waiting batches can advance the watermark that expires the state. So they are *drained*
+//! (applied despite the limit) up to one after which all current keys have expired, provided that
+//! fewer keys remain afterwards.
 //!
-//! These keys are counted in a sample. A drain may fail to end below the limit, as when other state
-//! grows too. The next one must then leave half as many keys, and so on, so drains come to an end.
+//! The remaining keys are estimated by sampling. A drain may still end above the limit, as when
+//! other state grows too. Each further drain must leave half as many keys, so draining terminates.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
@@ -21,19 +22,19 @@ use streamgauge_protocol::batch::BatchRecords;
 use super::{Merger, decode_batch};
 use crate::operators::exchange::format::{Item, Record, is_exchange_record, items};
 
-/// Up to about so many keys, the count is exact. Above, its error is about 2 %.
+/// The key count is exact up to about this many keys. Above that, its error is about 2 %.
 const SAMPLE_KEYS: usize = 4_096;
 
-/// What is known of the batches that wait. See the top of this file.
+/// A summary of the waiting batches, used to decide whether to drain them.
 #[derive(Debug)]
 pub struct Lookahead {
-    /// Their latest offset ranges, by source partition.
+    /// The latest offset range in the waiting batches, by source partition.
     offset_ranges: BTreeMap<i32, OffsetRange>,
     /// How far the watermark must pass the time of a key for it to expire.
     lifetime_ms: i64,
-    /// The latest event time of the keys that are held, as far as the watermark tells.
+    /// The latest event time of the keys in the state, as estimated from the watermark.
     held_to: i64,
-    /// The latest event time of those and of the waiting rows.
+    /// The maximum of `held_to` and the event times of the waiting rows.
     newest: i64,
     /// The latest time of each sampled key, by its hash. Old keys that cannot matter are dropped.
     keys: HashMap<u64, i64>,
@@ -46,7 +47,7 @@ pub struct Lookahead {
 }
 
 impl Merger {
-    /// Call this when a batch must wait. `None` if no TTL will free state.
+    /// Starts a lookahead. Call this when a batch must wait. `None` if no TTL will free state.
     pub fn look_ahead(&self) -> Option<Lookahead> {
         let (held, lifetime_ms) = self.operator.expiring_keys()?;
         let wanted = held.checked_shr(self.budget.drains).filter(|it| *it > 0)?;
@@ -66,8 +67,8 @@ impl Merger {
         })
     }
 
-    /// Takes the waiting batches one by one. True if it is worth [draining](Merger::set_draining)
-    /// them up to this one.
+    /// Adds the next waiting batch to `ahead`. Returns true if it is worth
+    /// [draining](Merger::set_draining) the waiting batches up to this one.
     pub fn is_worth_draining(&self, batch: &Bytes, ahead: &mut Lookahead) -> bool {
         let Ok(records) = BatchRecords::open(batch, self.config.decompressed_bytes_max) else {
             return false;
@@ -77,7 +78,7 @@ impl Merger {
         let Some(tree) = self.job.tree.as_ref() else {
             return false;
         };
-        // A damaged batch is reported when it is applied.
+        // Ignore decoding errors here: a corrupt batch is reported when it is applied.
         let watermark = if values.first().is_some_and(|it| is_exchange_record(it)) {
             let is_whole = values
                 .iter()

@@ -6,12 +6,12 @@
 //! number as before. The runtime asks the derived partition how many outputs it has and appends
 //! only the later ones, so each output is there exactly once.
 //!
-//! **Taking a batch.** The merger takes a batch only if every offset range in it continues the
-//! merger's offset range of that source partition: it begins where that one ends, and its leader
-//! epoch is not older. Where the merger has no offset range, the batch's offset range must be an
-//! initial one. Otherwise the whole batch is refused ([`Outputs::refused`]): it is a replay, or it
-//! comes from an older leader epoch of the source, or a batch before it was lost. The sender then
-//! starts anew from the merger's offset ranges.
+//! **Accepting a batch.** The merger accepts a batch only if every offset range in it continues the
+//! merger's range for that source partition: it begins where that range ends, and its leader epoch
+//! is not older. Where the merger has no range, the batch's range must be an initial one. Otherwise
+//! the whole batch is refused ([`Outputs::refused`]): it is a replay, or it comes from an older
+//! leader epoch of the source, or a batch before it was lost. The sender then restarts from the
+//! merger's offset ranges.
 //!
 //! The merger also refuses a batch if its own watermark is above the batch's limit. For a moment
 //! two brokers may combine the same sources. The one that has read less of a source could then send
@@ -22,24 +22,24 @@
 //! reached the last millisecond of a window, merge reports the window: in the order of the windows
 //! and, within one, of the group keys. An [`Operator`] keeps the windows.
 //!
-//! **Order within a batch.** First come the rows whose records were on time for all their windows.
-//! Everything else has the watermark at which it arrived. For each such item, in the order of these
-//! watermarks, merge first reports what was over then. So a window gets only records that arrived
-//! before its end, however many of them one batch brings.
+//! **Order within a batch.** Rows whose records were on time for all their windows are added first.
+//! Every other item carries the watermark at which it arrived. Merge handles these in watermark
+//! order, and before each one emits the windows that had ended by then. So a window gets only
+//! records that arrived before its end, however many of them one batch contains.
 //!
-//! **Quiet streams.** Without records the watermark stays. So when all source partitions are quiet,
-//! combine says which windows are over by its broker's clock ([`PartialHeader::report_to`]), and
-//! merge reports them too. These windows stay open: records that come for them after all count.
-//! Their groups are then reported again when the window is over once more, by the clock or by the
-//! watermark. A group that has not changed since its last report is not reported again.
+//! **Quiet streams.** Without records the watermark does not advance. So when all source partitions
+//! are quiet, combine sends the time up to which windows have ended by its broker's clock
+//! ([`PartialHeader::report_to`]), and merge emits them too. These windows stay open, so records
+//! that arrive for them later still count. Their groups are emitted again when the clock or the
+//! watermark next ends the window, unless they are unchanged since their last result.
 //!
-//! **Lateness.** A candidate is late if all its windows were over when it arrived. The watermark at
-//! that moment is the one by which its combiner classified it, lowered to what the merger knows of
-//! the sources of other combiners. A candidate that is not late is added as a row.
+//! **Lateness.** A late candidate is late if all its windows had ended when it arrived. The
+//! watermark at that moment is the one by which its combiner classified it, capped by the merger's
+//! watermark for the sources of other combiners. A candidate that is not late is added as a row.
 //!
-//! A window gets records until the watermark is past its end by the job's allowed lateness. If some
-//! come after its report, their groups are reported again at once. With `auto`, a floor takes the
-//! place of that time (`floor.rs`).
+//! A window accepts records until the watermark is past its end by the job's allowed lateness. If
+//! some arrive after it was emitted, their groups are emitted again at once. With `auto`, a floor
+//! replaces that cutoff (`floor.rs`).
 
 mod budget;
 mod conversion;
@@ -104,7 +104,7 @@ use steps::{Row, Step, Steps, Undecided};
 
 pub use streamgauge_physical_plan::failures::{ChangeFaults, Failures};
 
-/// Bounds of one merger.
+/// The limits of one merger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MergerConfig {
     /// While the state is larger than this, only batches that close a window are applied; see
@@ -112,8 +112,8 @@ pub struct MergerConfig {
     pub state_bytes_max: usize,
     /// The most that one internal batch may decompress to.
     pub decompressed_bytes_max: usize,
-    /// After so many results, or windows of groups that have none, the next ones wait for
-    /// [`Merger::go_on`].
+    /// The most results per call, also counting group windows that produce no result. The rest wait
+    /// for [`Merger::go_on`].
     pub results_max: usize,
     /// The number of partitions to which the merger writes results. That is 1 unless the job has a
     /// single internal partition; see [`streamgauge_physical_plan::plan::Plan::is_partitioned`].
@@ -148,10 +148,10 @@ pub enum MergeError {
         offset: i64,
         error: CodecError,
     },
-    /// Another version of the program wrote the batch. Nothing has changed.
+    /// Another version of the program wrote the batch. The merger is unchanged.
     #[error(transparent)]
     Level(#[from] LevelError),
-    /// Nothing has changed and nothing is lost: repeat the call with a higher bound.
+    /// The state exceeds a limit. Nothing has changed or is lost: retry with a higher limit.
     #[error(
         "internal partition {internal_partition}: {} bytes of state are past a limit",
         size.bytes
@@ -166,12 +166,12 @@ pub enum MergeError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResultRecord {
     pub key: Option<Bytes>,
-    /// `None` takes back an earlier result with the same key.
+    /// `None` is a tombstone, which retracts an earlier result with the same key.
     pub value: Option<Bytes>,
     pub headers: Vec<(Bytes, Option<Bytes>)>,
     /// The window's last millisecond, or the event time of a single record.
     pub timestamp: i64,
-    /// Says which of the [`MergerConfig::targets`] gets the result.
+    /// The index of the destination partition among the [`MergerConfig::targets`].
     pub target: usize,
     /// How many results this merger made for that target before this one.
     pub sequence: u64,
@@ -194,26 +194,26 @@ pub struct LateRecord {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetterRecord {
     pub letter: DeadLetter,
-    /// True if combine could read the record, and so has not counted it.
+    /// True if the failure occurred in merge, so combine has not counted the record.
     pub is_from_merge: bool,
     /// How many dead letters this merger had before this one.
     pub sequence: u64,
 }
 
-/// A batch that was not taken.
+/// A batch that the merger refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refusal {
-    /// The combiner that sent the batch. If it still runs, it must start anew; a refused replay
-    /// needs no action.
+    /// The combiner that sent the batch. If it still runs, it must restart; a refused replay needs
+    /// no action.
     pub combiner_id: i32,
     pub reason: RefusalReason,
 }
 
-/// Why a batch was not taken.
+/// Why the merger refused a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusalReason {
-    /// An offset range does not continue what the merger has of that source partition. This is the
-    /// first such offset range, or the batch's first if it omits that one.
+    /// An offset range does not continue the merger's range for that source partition. Holds the
+    /// first such range, or the batch's first range if the batch omits the mismatching one.
     OffsetRange {
         offset_range: OffsetRange,
         known: Option<SourceRange>,
@@ -234,7 +234,8 @@ pub struct Outputs {
 }
 
 impl Outputs {
-    /// A join can make many large results of little state, so their number alone is no bound.
+    /// The size limit on one call's outputs. A limit on their number is not enough, because a join
+    /// can produce many large results from little state.
     const BYTES_MAX: usize = 8 << 20;
 
     fn is_full(&self, results_max: usize) -> bool {
@@ -248,16 +249,16 @@ pub struct MergerCounters {
     pub batches: u64,
     pub batches_refused: u64,
     pub rows: u64,
-    /// Outputs so far, which are also the next sequence numbers.
+    /// The output counts so far, which are also the next sequence numbers.
     pub results: u64,
     pub late: u64,
     pub dead_letters: u64,
-    /// Rows whose windows had all been closed. Combine prevents them; if there were one, its
+    /// Rows whose windows were all closed. Combine never sends such a row; if it did, the row's
     /// records would be in no result and in no late topic.
     pub rows_for_closed_windows: u64,
 }
 
-/// The state machine that the top of this file describes.
+/// The state machine that turns the batches of one internal partition into results.
 #[derive(Debug)]
 pub struct Merger {
     pub job: Arc<Plan>,
@@ -274,7 +275,7 @@ pub struct Merger {
     pub floor: Option<Floor>,
     /// See [`Merger::note_first_time`].
     first_ms: Option<i64>,
-    /// See [`Merger::reported_to`]. Not in snapshots: after a restart, combine tells it again.
+    /// See [`Merger::reported_to`]. Not in snapshots: combine sends it again after a restart.
     reported_to: i64,
     pub operator: Box<dyn Operator>,
     pub counters: MergerCounters,
@@ -283,7 +284,7 @@ pub struct Merger {
     failures: Failures,
     /// The number of results so far, by target.
     pub sequences: Vec<u64>,
-    /// The steps of the last batch that are left.
+    /// The remaining steps of the last batch.
     steps: Steps,
     undecided: Undecided,
     scope: Scope,
@@ -304,7 +305,7 @@ impl Merger {
         config: MergerConfig,
     ) -> Merger {
         let layout = RowLayout::new(&job.functions, job.places());
-        // A tree of one node needs nothing beside that node's operator.
+        // A tree that is a single window node runs as that node's operator alone.
         let tree = job.tree.as_ref().filter(|tree| !tree.is_plain_window());
         let operator: Box<dyn Operator> = match (tree, job.rules.as_ref()) {
             (Some(tree), _) => Box::new(TreeOperator::new(tree, &job, internal_partition)),
@@ -354,7 +355,7 @@ impl Merger {
     }
 
     /// Applies one committed record batch of the internal partition. A batch that was applied
-    /// before changes nothing. Unless [`Merger::is_done`] afterwards, there are more outputs.
+    /// before changes nothing. More outputs are pending unless [`Merger::is_done`] afterwards.
     pub fn apply_batch(&mut self, batch: &Bytes) -> Result<Outputs, MergeError> {
         let failed = |offset, error| MergeError::Batch {
             internal_partition: self.internal_partition,
@@ -460,9 +461,11 @@ impl Merger {
                         self.counters.rows += 1;
                         match row.time {
                             RowTime::First => decoded.push(row),
-                            // A candidate came before the row with its number.
+                            // Sort this row after a candidate with the same `order`, which arrived
+                            // first.
                             RowTime::At(time) => {
-                                // Only its group knows whether a row has missed a session.
+                                // Count the row as missed by its earlier windows. For sessions,
+                                // that depends on the group's state, so it is not decided here.
                                 let windows = self.job.windows();
                                 if windows.has_overlaps() && !windows.is_session() {
                                     self.dropped.note(row.pane.start(), 1);
@@ -537,8 +540,8 @@ impl Merger {
         self.watermark
     }
 
-    /// All windows that are over at this time have been reported: by the watermark, or by the
-    /// clock. Those after the watermark may be reported again.
+    /// The time up to which windows have been emitted, by the watermark or by the clock. Those that
+    /// end after the watermark may be emitted again.
     pub fn reported_to(&self) -> i64 {
         self.reported_to.max(self.watermark)
     }
@@ -563,13 +566,13 @@ impl Merger {
         self.operator.open_panes()
     }
 
-    /// For a rollup that goes by its source's watermark: the latest time of a result that it has
-    /// read. Early results may be any length of time ahead of that watermark, and of the clock.
+    /// For a rollup that follows its source's watermark: the latest time among the results that it
+    /// has read. Early results may be arbitrarily far ahead of that watermark and of the clock.
     pub fn newest_result_ms(&self) -> Option<i64> {
         self.operator.newest_result_ms()
     }
 
-    /// The watermark at which there is something to report next.
+    /// The next watermark at which there is something to emit.
     pub fn next_due(&self) -> Option<i64> {
         self.operator.next_due()
     }
@@ -598,17 +601,18 @@ impl Merger {
         self.observed
     }
 
-    /// What was dropped since the last call.
+    /// Returns and resets the changes that closed windows have missed since the last call.
     pub fn take_dropped(&mut self) -> Dropped {
         std::mem::take(&mut self.dropped)
     }
 
-    /// For rules over windows: what each of them sees of its groups. This visits all groups.
+    /// For each alert rule over windows: the groups that it can and cannot evaluate. This visits
+    /// all groups.
     pub fn coverage(&self) -> Vec<Coverage> {
         self.operator.coverage()
     }
 
-    /// Counted like [`Merger::observed`].
+    /// Evaluation failures since the merger was created, counted like [`Merger::observed`].
     pub fn failures(&self) -> Failures {
         self.failures
     }
@@ -624,7 +628,7 @@ impl Merger {
         self.operator.size()
     }
 
-    /// The part of that which is in tables that each task of their lookup keeps whole.
+    /// The size of the state in replicated lookup tables, of which each task keeps a full copy.
     pub fn replicated_table_bytes(&self) -> usize {
         let places = self
             .job
@@ -642,8 +646,8 @@ impl Merger {
         self.result_bytes_max = bytes;
     }
 
-    /// What is usual for a group in the windows that begin at these times, by the rule of an alert.
-    /// `None` if the rule does not go by that, or the group is not known.
+    /// Returns an anomaly alert's forecasts for a group, for the windows that start at `starts_ms`.
+    /// `None` if the alert's rule has no forecast, or the group is unknown.
     pub fn forecast_at(
         &self,
         group: &[u8],
@@ -653,7 +657,7 @@ impl Merger {
         self.operator.forecast_at(group, alert, starts_ms)
     }
 
-    /// Restricts the outputs from here on. Snapshots do not have the scope.
+    /// Restricts all later outputs to `scope`. The scope is not saved in snapshots.
     pub fn set_scope(&mut self, scope: Scope) {
         match self.is_done() {
             true => self.scope = scope,
@@ -661,14 +665,14 @@ impl Merger {
         }
     }
 
-    /// Ends all alerts, because the job ends. Unless [`Merger::is_done`], there are more outputs.
+    /// Ends all alerts because the job ends. More outputs are pending unless [`Merger::is_done`].
     pub fn end_alerts(&mut self) -> Outputs {
         let none = self.job.rules.as_ref().map(|rules| rules.without_rules());
         none.map_or_else(Outputs::default, |none| self.take_rules(&Arc::new(none)))
     }
 
-    /// Goes on under other alert rules. Alerts whose rules are gone end. Unless
-    /// [`Merger::is_done`], there are more outputs.
+    /// Switches to the alert rules of `job`, and ends the alerts of removed rules. More outputs are
+    /// pending unless [`Merger::is_done`].
     pub fn change_rules(&mut self, job: Arc<Plan>) -> Outputs {
         assert!(self.is_done(), "the batch before has outputs left");
         let outputs = job.rules.as_ref().map(|rules| self.take_rules(rules));
@@ -676,16 +680,16 @@ impl Merger {
         outputs.unwrap_or_default()
     }
 
-    /// Has the rules evaluate their only group although it has no result; see
+    /// Makes the rules evaluate their only group although it has no result; see
     /// [`Rules::first_expected_window`]. This changes the outputs, so a replay must call it at the
-    /// same place.
+    /// same point.
     pub fn expect_result(&mut self, after_ms: i64) -> Result<(), CodecError> {
         let rules = self.job.rules.as_ref();
         let Some(pane) = rules.and_then(|rules| rules.first_expected_window(after_ms)) else {
             return Ok(());
         };
         self.operator.set_times(None);
-        // A row without a value stands for a missing result, and any result replaces it.
+        // Add an empty row as a placeholder for the missing result. Any real result replaces it.
         let mut accumulators = Vec::new();
         encode_all(&empty_row(&self.job.functions), &mut accumulators);
         self.add_rows(&[RowBytes {
@@ -735,7 +739,7 @@ impl Merger {
         })
     }
 
-    /// Refuses a batch unless this merger has the offset ranges that it omits.
+    /// Refuses a batch if its checksum of the omitted offset ranges does not match this merger's.
     fn omitted_refusal(&self, header: &PartialHeader, checksum: u64) -> Option<Refusal> {
         let mut listed = header
             .offset_ranges
@@ -759,8 +763,8 @@ impl Merger {
         })
     }
 
-    /// Refuses a batch that follows another combiner's. Even with the same offset ranges, that one
-    /// may have found other records late.
+    /// Refuses a batch that follows one from another combiner. Even with the same offset ranges,
+    /// the other combiner may have classified different records as late.
     fn foreign_refusal(&self, header: &PartialHeader) -> Option<Refusal> {
         let (combiner_id, offset_range) = (header.combiner_id, *header.offset_ranges.first()?);
         let known = self.sources.get(&offset_range.source_partition).copied();

@@ -25,13 +25,13 @@ use crate::operators::operator::{
 };
 use crate::state::size::StateSize;
 
-/// Results without a key change their partition after so many, which keeps batches large.
+/// Keyless results switch partition after this many, which keeps batches large.
 const KEYLESS_RUN: u64 = 256;
 
-/// The headers of a batch and of its only record, at most.
+/// An upper bound on the header sizes of a batch and of its only record.
 const RECORD_OVERHEAD_BYTES: usize = 96;
 
-/// The reason in the dead letter of a result that the derived topic cannot take.
+/// The dead letter reason for a result that is too large for the derived topic.
 pub const RESULT_TOO_LARGE: &str = Fault::ResultTooLarge.text();
 
 pub(crate) struct Results<'a> {
@@ -82,7 +82,7 @@ impl Merger {
 }
 
 impl Results<'_> {
-    /// Returns false unless the event is for a later stage.
+    /// Forwards the event and returns true if it is for a later stage.
     #[inline]
     pub fn forward(&mut self, event: &Event<'_>) -> bool {
         (self.exchange.as_mut()).is_some_and(|it| it.forward_event(event))
@@ -170,7 +170,7 @@ impl Results<'_> {
         self.outputs.results.push(record);
     }
 
-    /// Returns false, and writes a dead letter, if the derived topic cannot take a result.
+    /// Checks a result's size. If it is too large, writes a dead letter and returns false.
     #[inline]
     fn admit(
         &mut self,
@@ -276,7 +276,7 @@ impl Reporter for Results<'_> {
             return before;
         }
         let key = self.result_key(report.group_key, window);
-        // A revision that is too large takes back the result before it, which is outdated.
+        // If a revision is too large, retract the previous result, which is outdated.
         let source = no_source(window.max_timestamp());
         let counts = self.job.write_counts(accumulators);
         let of_header = counts
@@ -300,7 +300,7 @@ impl Reporter for Results<'_> {
         self.write(group_key, key, window, None, None);
     }
 
-    /// These are the state changes of alerts, which must arrive whatever their size.
+    /// Writes an alert state change. It skips the size check, because these must always arrive.
     fn write_record(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>) {
         if self.scope.times.contains(&window.max_timestamp()) {
             self.push(Written {
@@ -423,7 +423,7 @@ impl Reporter for Results<'_> {
     }
 }
 
-/// Stands for the source record of a result that has no single one.
+/// A placeholder position for a result that has no single source record.
 fn no_source(event_time: i64) -> Position {
     Position {
         event_time,
@@ -432,7 +432,7 @@ fn no_source(event_time: i64) -> Position {
     }
 }
 
-/// Memory that results share, so that they need no allocations of their own.
+/// An arena for result bytes, which avoids an allocation per result.
 #[derive(Default)]
 struct Blocks {
     rest: BytesMut,

@@ -1,7 +1,8 @@
-//! State on disk, as the runtime sees it: flushes, compactions and the size of the cache.
+//! The runtime's interface to state on disk: flushes, compactions and the size of the cache.
 //!
 //! The merger evicts unchanged cells by itself, after each portion of work. The runtime decides
-//! when to flush and to compact, and stores the chunks. No output depends on any of these times.
+//! when to flush and to compact, and stores the chunks. No output depends on when any of this
+//! happens.
 
 use std::sync::Arc;
 
@@ -15,10 +16,11 @@ use crate::state::sst::{
     Compaction, CompactionScope, Run, RunChunk, RunError, RunId, RunInfo, RunSource, StateBytes,
 };
 
-/// A flush needs twice its size for a moment. Within these bounds, it takes an eighth of the cache.
+/// Bounds on the size of a flush, which is otherwise an eighth of the cache. A flush briefly needs
+/// twice its size in memory.
 const FLUSH_BYTES_MIN: usize = 256 << 10;
 const FLUSH_BYTES_MAX: usize = 32 << 20;
-/// Within these bounds, a portion of work loads cells for an eighth of the cache.
+/// Bounds on the bytes of cells that one portion of work loads, otherwise an eighth of the cache.
 const LOADED_BYTES_MIN: usize = 256 << 10;
 const LOADED_BYTES_MAX: usize = 4 << 20;
 
@@ -29,12 +31,13 @@ pub struct Spill {
     cache_bytes_max: Option<usize>,
     /// True if the cache has been too small since the last flush.
     has_overflowed: bool,
-    /// True if earlier snapshots have cells that no later one would remove.
+    /// True if the next snapshot must be full, as earlier ones have cells that no later one
+    /// removes.
     pub needs_base: bool,
 }
 
 impl Merger {
-    /// Keeps keyed state in runs from now on, if the job has any. Does nothing while a snapshot is
+    /// Starts keeping the job's keyed state, if any, in runs. Does nothing while a snapshot is
     /// being written. `seed` must be random, so that no other merger gives a run the same id.
     pub fn use_runs(&mut self, source: Arc<dyn RunSource>, seed: u128) {
         if self.uses_runs() || self.snapshot.is_some() {
@@ -48,8 +51,8 @@ impl Merger {
         }
     }
 
-    /// Lets later flushes write expiring cells with their ends instead of timers. Call this once
-    /// the merger uses runs.
+    /// Lets later flushes write expiring cells with their expiry times instead of timers. Call this
+    /// once the merger uses runs.
     pub fn allow_time_slices(&mut self) {
         if let Some(runs) = &self.spill.runs {
             runs.backing.allow_ends();
@@ -69,7 +72,7 @@ impl Merger {
     ) -> Result<(), CodecError> {
         let (mut runs, heads) = LiveRuns::open(manifest, source, seed)?;
         self.operator.attach(&runs.backing);
-        // These are cells that the snapshots had as items.
+        // Changed cells here were restored from snapshot items, so the next snapshot must be full.
         self.spill.needs_base = self.operator.cached().changed_cells > 0;
         runs.restore_stores(&mut |visit| self.operator.caches(visit), heads)?;
         self.spill.runs = Some(runs);
@@ -83,12 +86,13 @@ impl Merger {
         Some(runs.manifest(&mut |visit| self.operator.caches(visit)))
     }
 
-    /// The first read that has failed. The merger makes no more outputs, and must be restored.
+    /// The first error in reading a run. After it, the merger emits nothing and must be restored.
     pub fn run_error(&self) -> Option<&RunError> {
         self.spill.runs.as_ref()?.backing.error()
     }
 
-    /// Fails if the outputs of the portion may be wrong, because a read has failed.
+    /// Ends a portion of work and evicts cells. Fails if reading a run has failed, because the
+    /// portion's outputs may then be wrong.
     pub(super) fn end_portion(&mut self) -> Result<(), MergeError> {
         let Some(runs) = &self.spill.runs else {
             return Ok(());
@@ -129,21 +133,22 @@ impl Merger {
         self.spill.runs.as_ref().map_or(0, |runs| runs.index_bytes)
     }
 
-    /// Makes the cache smaller than the limits on memory allow.
+    /// Caps the cache size below what the memory limits would allow.
     pub fn set_cache_bytes_max(&mut self, bytes: usize) {
         self.spill.cache_bytes_max = Some(bytes);
     }
 
-    /// What the limits leave for cached cells. A job that is nearly full keeps a small cache.
+    /// The memory left for cached cells under the limits. A nearly full job still keeps a small
+    /// cache.
     fn cache_bytes_max(&self) -> usize {
         let (limit, used) = (self.memory_limit(), self.state_bytes());
         let left = limit.saturating_sub(used.pinned + used.uncommitted);
         (left.max(limit / 8)).min(self.spill.cache_bytes_max.unwrap_or(usize::MAX))
     }
 
-    /// Drops unchanged cells until the cache has its size. Each store gives the same share of them.
+    /// Evicts unchanged cells until the cache fits its limit, the same fraction from each store.
     pub fn evict(&mut self) {
-        // This only counts the cells that were read through shared references.
+        // This evicts nothing. It only accounts for cells read through shared references.
         self.operator.caches(&mut |cache| cache.evict(usize::MAX));
         let all = self.operator.cached();
         let unchanged = all.hot_bytes - all.changed_bytes;
@@ -161,8 +166,8 @@ impl Merger {
         });
     }
 
-    /// True if changed cells crowd the cache, or are as many as a flush takes. Ask after each
-    /// portion of work, also within a batch.
+    /// True if changed cells take over half of a full cache, or reach the most that one flush
+    /// writes. Call this after each portion of work, also within a batch.
     pub fn wants_flush(&self) -> bool {
         let cached = self.operator.cached();
         if cached.changed_cells == 0 || self.run_error().is_some() {
@@ -187,12 +192,12 @@ impl Merger {
         is_written
     }
 
-    /// The chunks of flushed runs, in order.
+    /// Returns the next chunk of the flushed runs, in order.
     pub fn next_run_chunk(&mut self) -> Option<RunChunk> {
         self.spill.runs.as_mut()?.chunks.pop_front()
     }
 
-    /// Call this once the source serves all chunks of a flushed run.
+    /// Marks a flushed run as committed. Call this once the `RunSource` serves all its chunks.
     pub fn run_committed(&mut self, run: RunId) {
         self.spill.runs.iter().for_each(|runs| runs.commit(run));
     }
@@ -203,7 +208,8 @@ impl Merger {
         (self.spill.runs.as_ref()).map_or_else(Vec::new, LiveRuns::infos)
     }
 
-    /// True if runs have dead cells although no flush is to come, as after time slices have ended.
+    /// True if runs have dead cells although no flush is pending, as after time slices have
+    /// expired.
     pub fn has_ended_cells(&mut self) -> bool {
         let mut has_any = false;
         self.operator.caches(&mut |cache| {
@@ -215,15 +221,15 @@ impl Merger {
         has_any
     }
 
-    /// `None` if there is nothing to compact. Several compactions may run at once: a later one
-    /// takes only newer runs.
+    /// Starts a compaction, or returns `None` if there is nothing to compact. Several may run at
+    /// once: a later one takes only newer runs.
     pub fn begin_compaction(&mut self, scope: CompactionScope) -> Option<Compaction> {
         let runs = self.spill.runs.as_mut()?;
         runs.begin_compaction(&mut |visit| self.operator.caches(visit), scope)
     }
 
-    /// Replaces the inputs by the output, all of whose chunks the source must serve. Earlier
-    /// snapshots still need the inputs.
+    /// Replaces a compaction's input runs with its output, all of whose chunks the `RunSource` must
+    /// serve. Earlier snapshots still need the inputs.
     pub fn finish_compaction(&mut self, compaction: Compaction) {
         if let Some(runs) = &mut self.spill.runs {
             runs.finish_compaction(&mut |visit| self.operator.caches(visit), compaction);
@@ -256,12 +262,12 @@ impl Merger {
 #[derive(Debug)]
 pub(crate) struct Export {
     operator: Box<dyn Operator>,
-    /// Keeps them among the live runs.
+    /// Keeps the old operator's runs live until the export is dropped.
     _runs: Vec<Arc<Run>>,
 }
 
 impl Export {
-    /// About `bytes` of length-prefixed items, as in a snapshot of everything. Empty at the end.
+    /// Returns about `bytes` of length-prefixed items, as in a full snapshot. Empty at the end.
     pub fn next(&mut self, bytes: usize) -> Vec<u8> {
         let mut items = Vec::new();
         self.operator.save(&mut items, bytes);

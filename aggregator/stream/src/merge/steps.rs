@@ -1,8 +1,8 @@
-//! The end of a batch, in steps.
+//! The remaining work of a batch, as a queue of steps.
 //!
 //! One batch can end very many windows: after a pause in the stream, or if the windows overlap. So
-//! the results of a batch are made in portions, between which other work can be done. What is left
-//! to do waits here meanwhile.
+//! a batch's results are produced in portions, between which other work can run. The remaining
+//! steps are queued in the meantime.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,20 +23,20 @@ use crate::operators::operator::{Added, Due};
 
 #[derive(Debug)]
 pub enum Step {
-    /// Raises the watermark, and reports what is then over.
+    /// Raises the watermark, and emits the windows that have then ended.
     Advance(i64),
     Report(Due),
-    /// Takes what the earlier stages have sent, as far as all of them have come.
+    /// Processes the next round of input from earlier stages, up to the point all have reached.
     Round,
     /// Raises the watermark for the report of a round.
     Reach(i64),
     /// Raises the floor for the next report.
     Floor(i64),
-    /// Tells the later stages that a report is complete.
+    /// Sends a barrier to the later stages, to mark the end of a report.
     Barrier(Barrier),
-    /// Writes a result that the stage before has made.
+    /// Writes a window result received from the previous stage.
     Result(WindowResult),
-    /// The rest of a change of the alert rules.
+    /// Continues an unfinished change of the alert rules.
     Rules,
     Convert(Box<Conversion>),
     Scope(Box<Scope>),
@@ -51,7 +51,7 @@ pub enum Step {
     },
 }
 
-/// A row that outlives its batch.
+/// An owned copy of a partial row, which can outlive its batch.
 #[derive(Debug)]
 pub struct Row {
     pane: Window,
@@ -80,7 +80,7 @@ impl Row {
 }
 
 impl Step {
-    /// A generous estimate of the state that the step's own row becomes.
+    /// A generous estimate of the state size that this step's row will take.
     pub fn bytes(&self) -> usize {
         let encoded = match self {
             Step::Row(row) | Step::Candidate { row, .. } => {
@@ -102,8 +102,8 @@ impl Step {
 }
 
 impl Merger {
-    /// True if everything that was applied has given all its outputs. Otherwise
-    /// [`Merger::go_on`] comes first.
+    /// True if all applied batches have produced all their outputs. Otherwise call
+    /// [`Merger::go_on`] before applying another.
     pub fn is_done(&self) -> bool {
         self.steps.is_empty()
     }
@@ -208,7 +208,8 @@ impl Merger {
                     event_time,
                     record,
                 } => {
-                    // The scope of a tree applies to its results.
+                    // A record before the scope is late, except in a tree, which applies the scope
+                    // to its results instead.
                     let is_earlier = event_time < self.scope.times.start;
                     let added = match is_earlier && !self.job.sends_events() {
                         true => Ok(Added::Late(row.pane)),
@@ -266,7 +267,8 @@ impl Merger {
         events: &Events<'_>,
         outputs: &mut Outputs,
     ) -> Result<(), CodecError> {
-        // The records of a join in overlapping windows multiply when they are added.
+        // A join in overlapping windows stores each record once per window, so queue those as
+        // steps.
         let overlapping = self.job.flow.as_ref().filter(|flow| {
             let windows = flow.join_windows.as_ref();
             windows.is_some_and(WindowAssigner::has_overlaps)
@@ -334,8 +336,8 @@ impl Merger {
         }
     }
 
-    /// Reports the groups that have changed in the windows that are over: at the watermark, or at
-    /// the given time if that is later. Returns false if there is more.
+    /// Emits the changed groups of the windows that have ended by the watermark, or by
+    /// `due.over_at` if that is later. Returns false if there is more to emit.
     fn report(&mut self, due: Due, outputs: &mut Outputs) -> bool {
         self.operator.set_watermark(self.watermark);
         let late_at = self.late_at();
@@ -347,7 +349,8 @@ impl Merger {
         let is_done = operator.report(due, late_at, &mut results);
         if is_done {
             self.reported_to = self.reported_to.max(due.over_at);
-            // The rows of an incomplete round may still wait to be put in order.
+            // Keep the records if barriers are aligned: the rows of an incomplete round may still
+            // be waiting to be sorted.
             if !self.exchange.as_ref().is_some_and(|it| it.aligns()) {
                 self.undecided.clear();
             }
@@ -358,5 +361,5 @@ impl Merger {
 
 pub(super) type Steps = VecDeque<Step>;
 
-/// The records of the out-of-order events that an operator may find late in its next report.
+/// The source records of out-of-order events that an operator may find late in its next report.
 pub(super) type Undecided = BTreeMap<Position, SourceRecord>;

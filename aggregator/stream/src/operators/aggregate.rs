@@ -1,6 +1,6 @@
-//! An aggregation that keeps one row for each group, or for each group and window: without a
-//! window, or over rows that can be retracted. A group that has changed is due. `totals` has a
-//! leaner form for partials without a TTL.
+//! An aggregation that keeps one row for each group, or for each group and window. It is used when
+//! there is no window, or when input rows can be retracted. A changed group is due to be emitted.
+//! `totals` is a leaner variant for partials without a TTL.
 
 use std::sync::Arc;
 
@@ -24,18 +24,18 @@ use crate::state::store::{AnyStore, Cell, Functions, Store, Timers};
 
 /// The deadline of a group that has expired. It is due whatever the job's `emit` is.
 const EXPIRED: i64 = i64::MIN;
-/// The deadline of a group without a window that has changed.
+/// The deadline of a changed group that has no window.
 pub(super) const CHANGED: i64 = i64::MIN + 1;
-/// A key ends with the start and the end of its window, if it has one.
+/// The size of the key suffix that holds the start and the end of the window, if there is one.
 const WINDOW_BYTES: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct AggregateExecutor {
     aggregate: Arc<Aggregate>,
     groups: Store<Group>,
-    /// The least [`Group::since`] of a new group.
+    /// The minimum [`Group::since`] for a new group.
     expired_to: i64,
-    /// True while expiry has paused. It must end before any group is reported.
+    /// True while expiry is paused midway. It must finish before any group is emitted.
     is_expiring: bool,
     /// Memory that is reused from row to row.
     key: Vec<u8>,
@@ -46,14 +46,14 @@ pub(super) struct AggregateExecutor {
 
 #[derive(Debug, Default)]
 struct Group {
-    /// Inserts less retractions.
+    /// The number of inserts minus the number of retractions.
     rows: u64,
-    /// One of these two is empty.
+    /// The aggregate states. Only one of `accumulators` and `retractables` is used.
     accumulators: Vec<Accumulator>,
     retractables: Vec<Retractable>,
     /// The latest event time of a change.
     latest: i64,
-    /// Rows up to this time may have expired, so neither they nor their retractions count.
+    /// Rows up to this time may have expired, so they and their retractions are ignored.
     since: i64,
     reported: Reported,
     timers: Timers,
@@ -145,7 +145,7 @@ impl AggregateExecutor {
         is_taken
     }
 
-    /// Reports the group that is due first.
+    /// Emits the group with the earliest deadline.
     fn report_first(&mut self, context: &mut Context<'_>) {
         let (aggregate, results) = (&*self.aggregate, context.results());
         self.groups.fire(|key, group| {
@@ -190,7 +190,7 @@ impl AggregateExecutor {
     }
 }
 
-/// See [`Group::since`].
+/// Computes [`Group::since`] for a new group.
 fn since(ttl_ms: Option<i64>, closed_at: i64, expired_to: i64) -> i64 {
     ttl_ms.map_or(expired_to, |ttl| {
         closed_at.saturating_sub(ttl).max(expired_to)
@@ -234,7 +234,7 @@ impl Executor for AggregateExecutor {
                     context.late(head, row, span);
                 }
             }
-            // The groups include the window whose time the row has.
+            // The group key already includes the window, whose time the row carries.
             (None, _) if context.is_late(head, row) => {}
             (None, _) => _ = self.change(head, row, instant(head.time()), closed_at),
             (Some(windows), _) => {
@@ -258,7 +258,7 @@ impl Executor for AggregateExecutor {
         Ok(())
     }
 
-    /// The pane of a partial is the instant of its latest record.
+    /// Merges a partial into its group. The partial's pane is the instant of its latest record.
     fn add_partial(&mut self, row: &RowBytes<'_>, _late_at: i64) -> Result<Added, CodecError> {
         decode_all(
             &self.aggregate.aggregation.functions,
@@ -303,7 +303,7 @@ impl Executor for AggregateExecutor {
         }
         let (functions, ttl) = (&aggregation.functions, aggregate.time_to_live_ms);
         let open = |group: &mut Group| {
-            // No retraction takes this row back, so the group outlives its real rows.
+            // Count a phantom row that is never retracted, so the group outlives its real rows.
             (group.rows, group.latest) = (1, time);
             group.since = since(ttl, closed_at, self.expired_to);
             match aggregate.takes_retractions {
@@ -331,7 +331,7 @@ impl Executor for AggregateExecutor {
         let waits = firing == Firing::Continuous && clock.holds_back;
         let due_at = if waits { EXPIRED } else { clock.due_at(firing) };
         let has_due = |groups: &Store<Group>| groups.deadline().is_some_and(|time| time <= due_at);
-        // A group that expires at once is emitted first, so that its records do not vanish.
+        // Emit due groups before expiring any, or one that expires at once would never be emitted.
         let expires = firing == Firing::Continuous && !has_due(&self.groups) && !clock.has_ended();
         if expires || self.is_expiring {
             self.is_expiring = !self.groups.expire_some(clock.late_at, |_, it| it.expire());
@@ -349,7 +349,8 @@ impl Executor for AggregateExecutor {
         context.is_paused
     }
 
-    /// The cells of windows are not hinted at. They have changed recently, so most are in memory.
+    /// Prefetches only groups without windows. Those with windows have changed recently, so most
+    /// are in memory.
     fn prefetch(&self, node: &Node, inbox: &Changes) {
         if self.aggregate.firing == Firing::Continuous {
             prefetch::read_ahead(&self.groups, node, inbox, |_, row, key| {

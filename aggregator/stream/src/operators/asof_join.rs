@@ -1,5 +1,5 @@
-//! ASOF JOIN in a query that ends. It holds both inputs, and then searches the sorted right rows
-//! for the partner of each left row. A regular join would try all pairs of a key.
+//! ASOF JOIN in a bounded query. It buffers both inputs, and then searches the sorted right rows
+//! for the match of each left row. A regular join would try all pairs of a key.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,20 +23,20 @@ const OTHER: u8 = 4;
 #[derive(Debug)]
 pub(super) struct NearestExecutor {
     join: Arc<Join>,
-    /// By side: how often each row is there.
+    /// The buffered rows of each side, each with its number of occurrences.
     sides: [BTreeMap<Held, usize>; 2],
     /// The right rows, once the input has ended.
     sorted: Vec<Held>,
-    /// By side: a bit for each kind of value that its operand of the inequality has had.
+    /// For each side, a bit set of the value kinds seen in its operand of the inequality.
     kinds: [u8; 2],
     bytes: usize,
 }
 
-/// Of the rows of a key, those that satisfy the inequality for a left row come first. The last of
-/// them is the nearest, and of equally near ones the latest.
+/// A buffered row. Within a key, the rows that satisfy the inequality for a left row sort first.
+/// The last of those is the nearest, and the latest among equally near rows.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Held {
-    /// `None` if a part is NULL, which only a left row can have.
+    /// The join key; `None` if a part of it is NULL. Only left rows are kept with `None`.
     key: Option<Box<[u8]>>,
     order: SmallVec<Key, 1>,
     position: Position,
@@ -54,7 +54,8 @@ impl NearestExecutor {
         }
     }
 
-    /// Fails if the inequality may convert the right values, and so not follow their order.
+    /// Records the kind of an operand's value. Fails if the inequality may convert the right
+    /// values, since it might then disagree with their sort order.
     fn note_kind(&mut self, side: usize, value: Option<&Value<'_>>) -> Result<(), String> {
         self.kinds[side] |= match value {
             None => 0,
@@ -73,7 +74,7 @@ impl NearestExecutor {
         }
     }
 
-    /// Emits a left row with its partner.
+    /// Emits a left row joined with its nearest matching right row.
     fn emit(&self, left: &Held, context: &mut Context<'_>) {
         let (node, head) = (context.node, Head::insert(left.position));
         let (mut pair, mut failure) = (context.loaded(), None);
@@ -109,7 +110,7 @@ impl NearestExecutor {
 
 impl Held {
     fn bytes(&self) -> usize {
-        // The sort key is at most a copy of the row.
+        // Count the row twice, because the sort key is at most a copy of it.
         2 * size_of::<Held>() + self.key.as_deref().map_or(0, <[u8]>::len) + 2 * self.row.len()
     }
 }

@@ -1,4 +1,4 @@
-//! Passes the rows that combine has joined through the nodes whose work it has done.
+//! Lets rows that combine has already joined bypass the nodes whose work combine has done.
 
 use streamgauge_physical_plan::tree::{JOINED_EVENT, Stages, Tree};
 
@@ -16,8 +16,8 @@ pub enum Bypass {
 }
 
 impl Bypass {
-    /// One for each node. This covers the ways of partials too: after a change in place has removed
-    /// a TTL, joined events may still wait for the watermark.
+    /// Returns the `Bypass` of each node. This includes paths that carry partials: after a change
+    /// in place has removed a TTL, joined events may still be waiting for the watermark.
     pub fn of_nodes(tree: &Tree, stages: Option<&Stages>) -> Vec<Bypass> {
         let mut all = vec![Bypass::None; tree.nodes.len()];
         for way in &tree.broadcasts {

@@ -1,5 +1,5 @@
-//! What an executor works with during a step: its node, the clock, and where its rows and faults
-//! go.
+//! The context of an executor during a step: its node, the clock, and the sinks for rows and
+//! errors.
 
 use streamgauge_aggregates::incomplete::Loss;
 use streamgauge_aggregates::partial::SourceRecord;
@@ -14,7 +14,7 @@ use crate::operators::bypass::Bypass;
 use crate::operators::operator::Reporter;
 use crate::operators::rows::changes::{Changes, Head};
 
-/// What a node works with during a step.
+/// The inputs and outputs that a node uses during a step.
 pub struct Context<'c> {
     pub node: &'c Node,
     pub clock: Clock,
@@ -23,20 +23,20 @@ pub struct Context<'c> {
     /// See [`TreeOperator::passages`].
     pub passage: Option<&'c mut Passage>,
     pub bypass: Bypass,
-    /// See [`Executor::first_results`], of the node's parent.
+    /// The [`Executor::first_results`] of the node's parent.
     pub first_results: FirstResults,
     pub keys: RowKeys,
-    /// True for the copy of a table's row, whose faults another partition reports.
+    /// True if the row is a copy of a table's row, whose errors another partition reports.
     pub is_copy: bool,
     pub nulls_bad_values: bool,
     pub has_legacy_planner: bool,
-    /// Set by a node whose next inbox has filled up in the middle of a row. It gets the row again.
+    /// Set by a node whose output fills up in the middle of a row. The row is passed to it again.
     pub is_row_unfinished: bool,
     pub pairs_tried: usize,
-    /// True if the step cannot end before the row is done.
+    /// True if the step limits do not apply, because the step cannot end in the middle of the row.
     pub is_unlimited: bool,
-    /// Set by [`Executor::fire`] to let a flush in. The step then goes on with another such call,
-    /// so the order of the steps is the same as without the pause.
+    /// Set by [`Executor::fire`] to pause for a flush. The step then resumes with another call to
+    /// it, so the order of the steps is the same as without the pause.
     pub is_paused: bool,
 }
 
@@ -67,7 +67,8 @@ impl<'c> Context<'c> {
         }
     }
 
-    /// Takes the first rows of an inbox, and passes each on. See [`Executor::reads_values`].
+    /// Removes the first rows of an inbox, and passes each to `take`. See
+    /// [`Executor::reads_values`].
     pub(crate) fn feed(
         &mut self,
         inbox: &mut Changes,
@@ -83,7 +84,7 @@ impl<'c> Context<'c> {
                 true => row.load(&self.node.slots[head.side], bytes),
                 false => row.split(&self.node.slots[head.side], bytes),
             }
-            // A retraction fails as its insert did, which has been reported.
+            // Report only failed inserts: a retraction fails the same way as its insert did.
             if let (Err(reason), false) = (take(head, &row, self), head.is_retraction()) {
                 row.load(&self.node.slots[head.side], bytes);
                 self.reporter.unreadable(reason, self.record(head, &row));
@@ -138,7 +139,7 @@ impl<'c> Context<'c> {
         row
     }
 
-    /// The example shows the columns of these sides.
+    /// Reports a row's evaluation failures, with the columns of `sides` as the example.
     #[inline(always)]
     pub(crate) fn count_failures(&mut self, row: &Loaded<'_>, sides: &[Vec<usize>]) {
         if let Some((count, reason)) = row.row.unconverted.take().filter(|_| !self.is_copy) {
@@ -173,7 +174,8 @@ impl<'c> Context<'c> {
         }
     }
 
-    /// Reports the row if its own time is closed, as that of a row of a closed window is.
+    /// Reports the row as late and returns true if its own time is closed, as it is for a row from
+    /// a closed window.
     pub(crate) fn is_late(&mut self, head: Head, row: &Loaded<'_>) -> bool {
         let closed = instant(head.time()).filter(|it| it.is_closed_at(self.clock.closed_at));
         closed
@@ -181,7 +183,8 @@ impl<'c> Context<'c> {
             .is_some()
     }
 
-    /// Merge does not have the source record, so the value is an object of the row's columns.
+    /// Builds a substitute for a row's source record, which merge does not have. Its value is a
+    /// JSON object of the row's columns.
     pub fn record(&self, head: Head, row: &Loaded<'_>) -> SourceRecord {
         let json = row.to_json(&self.node.names, &self.node.slots[head.side]);
         SourceRecord::at(head.position, json)

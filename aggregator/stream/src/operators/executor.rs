@@ -1,4 +1,4 @@
-//! The trait behind which each operator of a tree keeps its state.
+//! The trait that each operator of a tree implements, and behind which it keeps its state.
 
 use std::fmt::Debug;
 
@@ -18,19 +18,20 @@ use crate::state::table::Table;
 
 /// The most rows that a node takes in one step, and the most times that it fires.
 pub(crate) const STEP_ROWS: usize = 512;
-/// The most pairs that a join tries in a step. Pairs that fail its condition fill no inbox.
+/// The most pairs that a join tries in a step. The inbox limit misses pairs that do not match.
 pub(crate) const STEP_PAIRS: usize = 2_048;
 /// A step ends when the next inbox has grown to this size.
 pub(crate) const INBOX_BYTES: usize = 1 << 20;
-/// The bound on state down to the floor that is not sliced by time. Each checkpoint writes all of
-/// it.
+/// The size limit on closed state that is kept until the floor without time slices. Each checkpoint
+/// writes all of it.
 pub(crate) const UNSLICED_BYTES_MAX: usize = 16 << 20;
-/// The side on which the first result of a group in a window arrives, unless it is a plain upsert.
+/// The `Head::side` that marks a group's first result in a window, unless it is a plain upsert.
 pub(crate) const FIRST: usize = 1;
 
-/// The state of a node.
+/// The operator that runs one node of a tree, with its state.
 pub(crate) trait Executor: Debug + Send {
-    /// An error says why the row is unreadable. The state must then be as it was.
+    /// Processes one row. On error, returns why the row is unreadable and leaves the state
+    /// unchanged.
     fn take(
         &mut self,
         head: Head,
@@ -38,22 +39,22 @@ pub(crate) trait Executor: Debug + Send {
         context: &mut Context<'_>,
     ) -> Result<(), String>;
 
-    /// Takes an insert straight from a scan, if all that the node does with it is to queue it.
+    /// Queues an insert straight from a scan. Returns false if the node does more than queue rows.
     fn enqueue(&mut self, _head: Head, _row: &[u8]) -> bool {
         false
     }
 
-    /// The memory of rows that the node holds during a report, beside its state.
+    /// The memory of rows that the node holds during a report, in addition to its state.
     fn held_bytes(&self) -> usize {
         0
     }
 
-    /// Takes the first rows of an inbox together. Returns false if it needs them one by one.
+    /// Processes the first rows of an inbox as a batch. Returns false if it needs them one by one.
     fn take_run(&mut self, _inbox: &mut Changes, _context: &mut Context<'_>) -> bool {
         false
     }
 
-    /// Adds the event of a scan that has a view.
+    /// Adds the table versions in an event of a scan that has a view.
     fn add_versions(
         &mut self,
         _event: &Event<'_>,
@@ -63,28 +64,28 @@ pub(crate) trait Executor: Debug + Send {
         Err(Reader::new("event", &[]).invalid("the node has no table"))
     }
 
-    /// The table of a lookup. Snapshots need more of it than its store.
+    /// The table of a lookup node. Snapshots need more of it than its store exposes.
     fn table(&mut self) -> Option<&mut Table<Functions>> {
         None
     }
 
-    /// The rows that a lookup keeps beside its table, to revise their results.
+    /// The left rows that a lookup keeps in addition to its table, to revise their results.
     fn log(&self) -> Option<&dyn AnyStore<Functions>> {
         None
     }
 
-    /// [`Executor::state_mut`] and [`Executor::log`].
+    /// Mutable access to both [`Executor::state_mut`] and [`Executor::log`].
     fn states_mut(&mut self) -> [StateMut<'_>; 2] {
         [self.state_mut(), StateMut::None]
     }
 
-    /// The stage itself if it is a total, of which a query that ends needs more.
+    /// Downcasts to `Totals`, whose own methods a bounded query needs.
     fn totals(&mut self) -> Option<&mut Totals> {
         None
     }
 
-    /// Declares that the stage belongs to a query, and gets no row after its first report. It may
-    /// then spill its groups in the order of that report.
+    /// Declares that the node is part of a bounded query, and gets no row after its first report.
+    /// It may then spill its groups in the order of that report.
     fn report_once(&mut self) {}
 
     /// Adds a row that combine has pre-aggregated. See [`Operator::add`].
@@ -99,8 +100,8 @@ pub(crate) trait Executor: Debug + Send {
             .sum()
     }
 
-    /// Gives an aggregation without groups its row, unless it has one. SQL has that row even if the
-    /// aggregation has no input.
+    /// Creates the single row of an ungrouped aggregation if it is missing. SQL returns that row
+    /// even if the aggregation has no input.
     fn open_total(&mut self, _time: i64, _closed_at: i64) {}
 
     /// See [`crate::state::size::ClosedState::bytes_max`].
@@ -108,20 +109,20 @@ pub(crate) trait Executor: Debug + Send {
         None
     }
 
-    /// Says that rows up to this time may have passed the node without its knowledge: before a
-    /// restart, or joined by combine.
+    /// Notifies the node that it may not have seen all rows up to this time: they passed before a
+    /// restart, or combine joined them.
     fn note_unseen_rows(&mut self, _time: i64) {}
 
     /// See [`TreeOperator::expired_to`].
     fn set_expired_to(&mut self, _time: i64) {}
 
-    /// Emits a little of what is due. Returns false, after it has dropped what has expired, if
-    /// nothing is left.
+    /// Emits a small part of the due output. If none is left, drops expired state and returns
+    /// false.
     fn fire(&mut self, _context: &mut Context<'_>) -> bool {
         false
     }
 
-    /// Reads into the processor's cache what the first rows of the inbox will need.
+    /// Prefetches into the CPU cache the state that the first rows of the inbox will need.
     fn prefetch(&self, _node: &Node, _inbox: &Changes) {}
 
     /// The form in which the node takes the first results of the windows below it.
@@ -165,18 +166,18 @@ pub enum FirstResults {
     Upserts,
     /// Upserts on the side [`FIRST`].
     Marked,
-    /// Rows on that side that have no key, neither in front nor as their last column.
+    /// Rows on the side `FIRST` without a key, either in front or as their last column.
     Keyless,
 }
 
-/// The times of a report, held back by the delay of a node.
+/// The times of a report, reduced by the delay of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     /// Rows of windows that are closed at this time are late.
     pub closed_at: i64,
     /// Windows that are over at this time emit their rows. The broker's clock can move it.
     pub over_at: i64,
-    /// No more rows come for windows that are closed at this time.
+    /// Windows that are closed at this time receive no more rows.
     pub late_at: i64,
     /// True if open windows emit their rows too.
     pub and_open: bool,
@@ -208,7 +209,7 @@ impl Clock {
         }
     }
 
-    /// The deadlines up to this time are due.
+    /// The time up to which deadlines are due.
     pub(crate) fn due_at(self, firing: Firing) -> i64 {
         match firing {
             Firing::Final => self.late_at,
@@ -223,7 +224,7 @@ pub(crate) fn has_ended(late_at: i64) -> bool {
     late_at > END_OF_TIME / 2
 }
 
-/// True if `later` is in a later period than `time`; see [`Tree::rewrite_ms`].
+/// True if `later` is in a later rewrite period than `time`; see [`Tree::rewrite_ms`].
 pub(crate) fn is_rewrite_due(rewrite_ms: Option<i64>, time: i64, later: i64) -> bool {
     rewrite_ms.is_some_and(|ms| time.checked_div_euclid(ms) < later.checked_div_euclid(ms))
 }

@@ -1,5 +1,5 @@
-//! Gap filling in a query that ends. At the end of its input, each group gets a row for every
-//! bucket in which it has none.
+//! Gap filling in a bounded query. At the end of its input, each group gets a row for every bucket
+//! in which it has none.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::rows::buffer::Buffer;
 use super::rows::changes::Head;
 use super::rows::packed_rows::rows_in;
 
-/// The most buckets of all groups together.
+/// The limit on the total number of buckets across all groups.
 const ROWS_MAX: Knob<usize> = Knob {
     production: 1_000_000,
     test: 1_000,
@@ -32,7 +32,8 @@ pub(super) struct FillExecutor {
     /// The groups that have yet to be emitted, and their memory.
     groups: Vec<Vec<u8>>,
     group_bytes: usize,
-    /// The buckets that the current group lacks, and its encoded columns around the bucket.
+    /// The current group's missing buckets, and its encoded columns before and after the bucket
+    /// column.
     gaps: Vec<i64>,
     around: [Vec<u8>; 2],
 }
@@ -50,7 +51,8 @@ impl FillExecutor {
         }
     }
 
-    /// The buckets between the bounds. In place of a missing bound, the rows have the say.
+    /// Lists the buckets between the bounds. A missing bound defaults to the rows' first or last
+    /// bucket.
     fn list_buckets(&self, context: &Context<'_>) -> Result<Vec<i64>, String> {
         let (mut from, mut to) = (None::<i64>, None::<i64>);
         let empty = context.loaded();
@@ -90,8 +92,8 @@ impl FillExecutor {
         Ok(buckets)
     }
 
-    /// Asks the query's own function, since months and days in a zone differ in length. `step` is
-    /// a guess at the width.
+    /// Finds the next bucket by probing the query's bucket function, since months and days in a
+    /// time zone vary in length. `step` is an estimate of the width.
     fn bucket_after(&self, bucket: i64, mut step: i64, context: &Context<'_>) -> Option<i64> {
         let mut next = bucket;
         while next <= bucket {

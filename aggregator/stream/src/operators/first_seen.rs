@@ -22,7 +22,7 @@ use super::rows::packed_rows::Row;
 use super::rows::prefetch;
 use crate::state::store::{AnyStore, Cell, Functions, Lifetime, Store, Timers};
 
-/// A key keeps so many periods before its last one.
+/// The most periods that a key keeps before its last one.
 const EARLIER_MAX: usize = 255;
 
 #[derive(Debug)]
@@ -30,16 +30,16 @@ pub(super) struct FirstSeenExecutor {
     distinct: Arc<FirstSeen>,
     seen: Store<Seen>,
     has_floor: bool,
-    /// Memory for keys.
+    /// A reusable buffer for keys.
     keys: Vec<u8>,
 }
 
-/// The periods in which a row with the key is a duplicate, each by its last event time.
+/// The periods in which a row with the key is a duplicate, each stored as its last event time.
 #[derive(Debug)]
 pub(super) struct Seen {
-    /// `i64::MIN` if there is none.
+    /// The end of the last period; `i64::MIN` if there is none.
     last: i64,
-    /// In their order. Few keys have any.
+    /// The ends of the earlier periods, in ascending order. Few keys have any.
     earlier: Option<Box<Earlier>>,
 }
 
@@ -72,7 +72,7 @@ impl FirstSeenExecutor {
         }
         let (within_ms, time) = (self.distinct.within_ms, head.time());
         let until = within_ms.map_or(i64::MAX, |it| time.saturating_add(it - 1));
-        // The first row of its period may be forgotten.
+        // The row may be an undetected duplicate if the first row of its period may have expired.
         let mut is_doubtful = time <= context.clock.closed_at;
         let has_passed = match within_ms.filter(|_| self.has_floor) {
             None => {
@@ -99,7 +99,7 @@ impl Seen {
         self.earlier.as_ref().map_or(&[], |it| &it.0)
     }
 
-    /// True if a row that has passed is less than `within_ms` from this time.
+    /// True if a row that was let through is less than `within_ms` from `time`.
     #[inline]
     fn has(&self, time: i64, within_ms: i64) -> bool {
         let is_near = |until: &i64| {
@@ -108,7 +108,8 @@ impl Seen {
         self.last >= time && self.earlier().iter().chain([&self.last]).any(is_near)
     }
 
-    /// Returns false if the period is before all that the key has room for.
+    /// Adds the period that ends at `until`. Returns false if the list is full and it is the
+    /// oldest.
     #[inline]
     fn add(&mut self, until: i64) -> bool {
         let other = self.last.min(until);
@@ -137,7 +138,7 @@ impl Executor for FirstSeenExecutor {
         Ok(())
     }
 
-    /// Decodes no values of rows that have a plain key, and overlaps the cache misses of all.
+    /// Processes rows with plain keys without decoding their values, and prefetches their cells.
     fn take_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) -> bool {
         let columns = self.distinct.by.iter().map(|output| match output {
             Output::Column(slot) => context.node.slots[0].iter().position(|it| it == slot),
@@ -148,7 +149,7 @@ impl Executor for FirstSeenExecutor {
         };
         let mut bytes = std::mem::take(&mut self.keys);
         let keys = prefetch::plain_keys(&[columns], inbox, &mut bytes);
-        // NULLs and objects are cheaper the usual way, which decodes all rows into the same memory.
+        // For NULL and object keys, `take` is cheaper: it decodes all rows into the same buffer.
         if keys.first().is_some_and(|key| key.is_empty()) {
             return false;
         }

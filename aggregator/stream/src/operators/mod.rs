@@ -1,4 +1,4 @@
-//! The operators of a job. They know state, but nothing of logs, offsets or checkpoints.
+//! The operators of a job. They keep state, but do not deal with logs, offsets or checkpoints.
 //!
 //! The merger drives one [`operator::Operator`]: the windows of a plain aggregation, or a `tree`.
 //! Each node of a tree is an `executor::Executor`, in the file or folder that has its name.

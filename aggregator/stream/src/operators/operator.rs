@@ -1,7 +1,8 @@
-//! The border between the exactly-once half of merge and the windows of a job.
+//! The interface between the exactly-once half of merge and the windows of a job.
 //!
-//! The merger knows offset ranges, watermarks and sequence numbers. An [`Operator`] knows what its
-//! rows amount to. It depends on its calls alone, so a replay gives the same reports.
+//! The merger handles offset ranges, watermarks and sequence numbers. An [`Operator`] computes
+//! results from rows. It depends only on the calls that it receives, so a replay gives the same
+//! reports.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -50,7 +51,7 @@ pub trait Operator: Debug + Send {
         })
     }
 
-    /// Adds a row or a partial that an earlier stage has made, or notes the barrier of their round.
+    /// Adds a row or a partial from an earlier stage, or records the barrier of their round.
     fn add_exchanged(&mut self, _item: &Item<'_>) -> Result<(), CodecError> {
         Err(CodecError::Invalid {
             what: "exchanged item",
@@ -59,20 +60,21 @@ pub trait Operator: Debug + Send {
     }
 
     /// Reports the groups that have changed since their last report, in all windows that are due.
-    /// Windows that are closed at `late_at` get no more records, so their state can go. Reports are
-    /// in the order of the windows and, within one, of the group keys.
+    /// Windows that are closed at `late_at` get no more records, so their state can be dropped.
+    /// Reports are in the order of the windows and, within one, of the group keys.
     ///
-    /// Returns false if the reporter was full before the end. The next call must then be the same.
+    /// Returns false if the reporter filled up first. The caller must then repeat the same call.
     fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool;
 
-    /// Gives the watermark of the next report, or that of the state which is being restored. With a
-    /// floor, `late_at` does not tell it.
+    /// Sets the watermark of the next report, or of the state being restored. With a floor, it
+    /// cannot be derived from `late_at`.
     fn set_watermark(&mut self, _watermark: i64) {}
 
-    /// Gives the times of the next rows and reports, if rules evaluate each group in its own time.
+    /// Sets the times for the next rows and reports, if alert rules evaluate each group in its own
+    /// time.
     fn set_times(&mut self, _times: Option<BatchTimes>) {}
 
-    /// Gives rules the losses that are known at the next reports.
+    /// Sets the known data losses, which alert rules use in the next reports.
     fn set_losses(&mut self, _losses: Option<LossMark>) {}
 
     /// See [`crate::merge::Merger::coverage`].
@@ -85,12 +87,12 @@ pub trait Operator: Debug + Send {
         Default::default()
     }
 
-    /// The event time from which the job has all records of its sources. A counter that has started
-    /// since then counts from zero.
+    /// Sets the event time from which the job has all records of its sources. A counter that has
+    /// started since then counts from zero.
     fn set_read_from(&mut self, _time_ms: i64) {}
 
-    /// Says whether the batch that is applied next is part of a backlog. Rows that the next batch
-    /// may replace need not be reported then.
+    /// Sets whether the next batch is part of a backlog. If so, rows that a following batch may
+    /// replace need not be reported yet.
     fn set_backlog(&mut self, _is_backlog: bool) {}
 
     /// In a tree: the latest event time of the duplicates that combine has dropped, or `i64::MIN`.
@@ -98,21 +100,21 @@ pub trait Operator: Debug + Send {
         None
     }
 
-    /// For a query that ends: aggregates, ranks and outer joins emit their rows only once, at the
-    /// end of the input. So no row, and no order of rows, depends on when combine flushes.
+    /// For a bounded query: makes aggregates, ranks and outer joins emit their rows only once, at
+    /// the end of the input. So neither the rows nor their order depend on when combine flushes.
     fn defer_to_end(&mut self) {}
 
-    /// Empties each `count(DISTINCT x)` that a deferred total has in memory, and passes on a name
-    /// for it with its values.
+    /// Drains each `count(DISTINCT x)` that a deferred total has in memory, and calls `take` with a
+    /// name for that count and its values.
     fn take_distinct(&mut self, _take: &mut dyn FnMut(&[u8], Tally)) {}
 
-    /// Gives the count with such a name its result. `None` if there is no such count.
+    /// Sets the result of a count that `take_distinct` has named. `None` if there is no such count.
     fn set_distinct(&mut self, _name: &[u8], _count: u64) -> Option<()> {
         None
     }
 
-    /// For a query that ends: moves the panes of windows to disk, unless some were reported.
-    /// `write_key` must be that of the reporter.
+    /// For a bounded query: spills the panes to disk, unless some windows were already reported.
+    /// `write_key` must be the reporter's `write_group_key`.
     fn spill_panes(
         &mut self,
         _to: &mut PaneSpill,
@@ -132,8 +134,8 @@ pub trait Operator: Debug + Send {
     /// The first time at which there may be something to report.
     fn next_due(&self) -> Option<i64>;
 
-    /// The first `late_at` at which there is something to emit or to drop that
-    /// [`Operator::next_due`] does not name, because the broker's clock cannot make it due.
+    /// The first `late_at` at which there is something to emit or to drop that the broker's clock
+    /// cannot trigger, and that [`Operator::next_due`] therefore omits.
     fn next_final(&self) -> Option<i64> {
         None
     }
@@ -146,7 +148,7 @@ pub trait Operator: Debug + Send {
         None
     }
 
-    /// Adds how many rows the operator's conditions have kept and left out.
+    /// Adds to `observed` how many rows the operator's conditions have kept and filtered out.
     fn add_observed(&self, _observed: &mut Observed) {}
 
     fn size(&self) -> StateSize;
@@ -162,7 +164,7 @@ pub trait Operator: Debug + Send {
         None
     }
 
-    /// The memory that a snapshot needs beside the state, because of large groups.
+    /// The extra memory that a snapshot needs on top of the state, because of large groups.
     fn reserved_bytes(&self) -> usize {
         0
     }
@@ -178,10 +180,10 @@ pub trait Operator: Debug + Send {
         None
     }
 
-    /// Takes other alert rules, if this operator evaluates any. [`Operator::finish_rules`] is next.
+    /// Replaces the alert rules, if this operator has any. Call [`Operator::finish_rules`] next.
     fn change_rules(&mut self, _rules: &Arc<Rules>, _reporter: &mut dyn Reporter) {}
 
-    /// Goes on with a change of the rules. Returns false if the reporter was full before the end.
+    /// Continues a change of the rules. Returns false if the reporter filled up first.
     fn finish_rules(&mut self, _reporter: &mut dyn Reporter) -> bool {
         true
     }
@@ -191,8 +193,8 @@ pub trait Operator: Debug + Send {
         true
     }
 
-    /// Begins to save the state as it is now. A snapshot before must be complete, unless this one
-    /// has everything.
+    /// Begins a snapshot of the current state. The previous snapshot must be complete, unless this
+    /// one is a full snapshot.
     fn begin_save(&mut self, extent: Extent);
 
     /// Appends the next items of the state that is being saved, each as length-prefixed bytes:
@@ -200,24 +202,24 @@ pub trait Operator: Debug + Send {
     /// the calls.
     fn save(&mut self, out: &mut Vec<u8>, bytes: usize);
 
-    /// How much of the state that is being saved had to be encoded already, because it has changed
-    /// since.
+    /// The size of the snapshot items that were encoded early, because their state changed during
+    /// the snapshot.
     fn early_bytes(&self) -> usize;
 
-    /// Takes an item that [`Operator::save`] wrote. Begin with an operator without state. Later
-    /// snapshots with changes go over earlier ones.
+    /// Restores an item that [`Operator::save`] wrote. Start with an empty operator. Items of
+    /// later, incremental snapshots overwrite earlier ones.
     fn restore(&mut self, item: &[u8]) -> Result<(), CodecError>;
 
-    /// Announces the items that are restored next. This changes nothing but their speed.
+    /// A hint about the items that are restored next. It affects only performance.
     fn expect_items(&self, _items: &[&[u8]]) {}
 
-    /// Call this after the last item, and before any other use.
+    /// Completes a restore. Call this after the last item, and before any other use.
     fn finish_restore(&mut self);
 
     /// Makes the operator's stores caches over runs. Their cells are then in no snapshot.
     fn attach(&mut self, _backing: &Backing) {}
 
-    /// The sum over those caches. The rest of [`Operator::size`] cannot leave memory.
+    /// The total usage of the stores' caches. The rest of [`Operator::size`] must stay in memory.
     fn cached(&self) -> Cached {
         Cached::default()
     }
@@ -230,7 +232,7 @@ pub trait Operator: Debug + Send {
 pub struct Due {
     /// Windows that are over at this time.
     pub over_at: i64,
-    /// Also those that are not, if they have records.
+    /// True to also report windows that are still open, if they have records.
     pub and_open: bool,
 }
 
@@ -238,23 +240,24 @@ pub struct Due {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Added {
     Counted,
-    /// All windows of the row were closed. This is the last of them.
+    /// All windows of the row were closed. Holds the last of them.
     Late(Window),
 }
 
 /// The headers of a result record.
 pub type Headers = Vec<(bytes::Bytes, Option<bytes::Bytes>)>;
 
-/// Takes the reports of an operator.
+/// The sink for an operator's results and errors.
 pub trait Reporter {
-    /// Appends the group as the key of its results has it.
+    /// Appends the group as it appears in the key of its results.
     fn write_group_key(&self, group: &[u8], out: &mut String);
 
-    /// True if the next reports must wait. So many were made in this call, with results or without.
+    /// True if further reports must wait. `reports` is the number made so far in this call, with or
+    /// without results.
     fn is_full(&self, reports: usize) -> bool;
 
-    /// False if the state has grown so much that the next reports must wait. An operator whose
-    /// state can multiply within a report asks after each step.
+    /// False if the state has grown so much that further reports must wait. An operator whose state
+    /// can multiply within a report checks this after each step.
     fn has_room(&self, _size: StateSize) -> bool {
         true
     }
@@ -262,18 +265,20 @@ pub trait Reporter {
     /// See [`streamgauge_physical_plan::plan::Plan::keeps_latest_only`].
     fn keeps_latest_only(&self) -> bool;
 
-    /// Marks a window whose result is not written, since it would replace that of a later one.
+    /// Marks a window as incomplete because its result is withheld: it would replace that of a
+    /// later window.
     fn withhold(&mut self, window: Window) {
         self.mark(Loss::Late, window.max_timestamp()..window.end(), 0);
     }
 
-    /// Makes the result of a group in a window.
+    /// Emits the result of a group in a window.
     fn report(&mut self, report: Report<'_>) -> Reported;
 
-    /// Takes back the result of a window that there is no longer.
+    /// Retracts the result of a window that no longer exists.
     fn retract(&mut self, group_key: &str, window: Window);
 
-    /// Writes a record that is no result of a window, but was caused by one.
+    /// Writes a record that a window has caused but that is not its result, such as an alert
+    /// change.
     fn write_record(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>);
 
     /// Writes a record of a flow.
@@ -284,15 +289,15 @@ pub trait Reporter {
         self.write_single(written);
     }
 
-    /// Takes back a record that a flow has written.
+    /// Retracts a record that a flow has written.
     ///
     /// Only this crate's operator for upserts calls this, with the merger's own reporter.
     fn write_tombstone(&mut self, _key: &[u8], _timestamp: i64, _headers: Headers) {}
 
-    /// Tells of a record with which an expression of a flow could not compute.
+    /// Reports a record for which an expression of a flow could not be evaluated.
     fn unreadable(&mut self, reason: String, record: SourceRecord);
 
-    /// Tells of a row that an operator has made too late for the operator above it.
+    /// Reports a row that one operator has emitted too late for its parent operator.
     fn late(&mut self, _record: SourceRecord, _window: Window) {}
 
     /// Reports changes that a closed window has missed; see [`crate::merge::dropped::Dropped`].
@@ -306,13 +311,13 @@ pub trait Reporter {
     /// See [`crate::merge::dropped::Dropped::session_ms`].
     fn note_session(&mut self, _session: Window) {}
 
-    /// Tells of so many values that could not be computed, and are NULL.
+    /// Reports `count` values that could not be computed and became NULL.
     fn failed(&mut self, _count: u64, _example: &str) {}
 
-    /// Fails a query that ends, because its rows allow no right answer.
+    /// Fails a bounded query, because its rows allow no correct result.
     fn fail_query(&mut self, _reason: &str) {}
 
-    /// Tells of a result with a counter that seems to be several series.
+    /// Reports a result whose counter seems to mix several series.
     fn mixed_series(&mut self) {}
 
     fn inaccurate(&mut self, _kind: Inaccuracy) {}
@@ -322,12 +327,12 @@ pub trait Reporter {
         None
     }
 
-    /// Takes the rows for later stages; `None` if the job has one stage.
+    /// The outbox for rows to later stages; `None` if the job has one stage.
     fn outbox(&mut self) -> Option<&mut Outbox> {
         None
     }
 
-    /// The counters to raise; `None` if nobody reads them.
+    /// The diagnostic counters to increment; `None` if they are not collected.
     fn observed(&mut self) -> Option<&mut MergeObserved> {
         None
     }
@@ -347,9 +352,9 @@ pub struct Report<'a> {
 /// The results that were reported for a group in a window.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Reported {
-    /// How many there were.
+    /// The number of results so far.
     pub results: u32,
-    /// False if there was none, or if the last one has taken the result back.
+    /// False if there was no result, or if the last one was a retraction.
     pub is_shown: bool,
 }
 
@@ -367,8 +372,8 @@ pub(crate) fn check_accuracy(accumulators: &[Accumulator], reporter: &mut dyn Re
     }
 }
 
-/// Counters that tell why a job has no results, or wrong ones. They are not in snapshots: they
-/// count from when the merger was made, and include what it has replayed.
+/// Counters that explain why a job has no results, or wrong ones. They are not in snapshots: they
+/// count from the merger's creation, and include what it has replayed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MergeObserved {

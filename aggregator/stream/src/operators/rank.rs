@@ -1,5 +1,5 @@
-//! Top-N: keeps the first rows of each partition, and emits how they differ from those that it has
-//! emitted. The rows behind them are kept only if a retraction can make room for them.
+//! Top-N: keeps the top rows of each partition, and emits how they differ from the rows emitted
+//! before. Rows beyond the limit are kept only if a retraction can make room for them.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -18,7 +18,8 @@ use super::rows::order::Ordered;
 use super::rows::prefetch;
 use crate::state::store::{AnyStore, Cell, Functions, Store, Timers};
 
-/// The deadline of a partition whose results may be older than a new retention time.
+/// A special deadline that makes a partition rewrite its results, which may be older than a new
+/// retention time.
 pub(super) const REWRITTEN: i64 = i64::MIN + 1;
 
 #[derive(Debug)]
@@ -32,9 +33,10 @@ pub(super) struct RankExecutor {
 
 #[derive(Debug, Default)]
 struct Partition {
-    /// In order, and none after a row of `rest`. Until it is settled, it may have too many or few.
+    /// The top rows, sorted, all before those in `rest`. Until `settle`, there may be too many or
+    /// few.
     top: SmallVec<Arc<Ordered>, 1>,
-    /// With the number of copies of each.
+    /// The rows beyond the limit, each with its number of copies.
     rest: BTreeMap<Arc<Ordered>, u64>,
     /// The rows that were emitted, each with its rank.
     shown: SmallVec<(Arc<Ordered>, u64), 1>,
@@ -69,7 +71,7 @@ impl Executor for RankExecutor {
         }
         Output::encode_key(&rank.partition_by, row, head.position, &mut self.key)?;
         let mut ordered = Ordered::of_keys(&rank.order_by, rank.prefers_later, head.position, row)?;
-        // Rows that can be retracted go when their input lets them go.
+        // The TTL does not apply to retractable rows, which stay until their input retracts them.
         let time_to_live_ms = rank
             .time_to_live_ms
             .filter(|_| is_continuous && !rank.takes_retractions);
@@ -134,7 +136,7 @@ impl Executor for RankExecutor {
             });
             return true;
         }
-        // One at a time, so that the retractions of many partitions do not pile up in the inbox.
+        // Expire one partition per call, so that retractions do not pile up in the inbox.
         let expires = rank.firing != Firing::Continuous || !context.clock.has_ended();
         let expire = |_: &[u8], it: &mut Partition| it.expire(rank, context.out);
         expires && self.partitions.expire_first(context.clock.late_at, expire)
@@ -142,7 +144,7 @@ impl Executor for RankExecutor {
 
     fn prefetch(&self, node: &Node, inbox: &Changes) {
         let partitions = prefetch::cells(&self.partitions, &self.rank.partition_by, node, inbox);
-        // Each loop follows one pointer, so its misses do not depend on each other.
+        // Follow one level of pointers per loop, so that its cache misses can overlap.
         for partition in &partitions {
             black_box((partition.top.len(), partition.latest, partition.bytes));
             black_box(partition.timers);
@@ -163,7 +165,8 @@ impl Executor for RankExecutor {
 }
 
 impl Partition {
-    /// Has the sink write the shown rows again, if they are from an earlier period than `time`.
+    /// Retracts and reinserts the emitted rows, so that the sink writes them again if they are from
+    /// an earlier rewrite period than `time`.
     fn rewrite(&self, time: i64, out: &mut Changes) {
         for (row, place) in &self.shown {
             put(Head::retraction(row.position, time), row, *place, out);
@@ -190,8 +193,7 @@ impl Partition {
             return;
         }
         let at = self.top.partition_point(|other| **other <= row);
-        // A row that has lost its place for good, and was never shown, gives its memory to this
-        // one.
+        // Reuse the allocation of the last row, if it drops out for good and was never emitted.
         let is_full = self.top.len() >= rank.limit && at < self.top.len();
         if is_full
             && !rank.takes_retractions
@@ -203,7 +205,7 @@ impl Partition {
             return self.top[at..].rotate_right(1);
         }
         self.top.insert(at, Arc::new(row));
-        // Ties can keep any number of rows, so the length decides when to look again.
+        // Trim only at powers of two, because ties can keep any number of rows in `top`.
         if self.top.len() > 2 * rank.limit && self.top.len().is_power_of_two() {
             self.settle(rank);
         }
@@ -257,7 +259,8 @@ impl Partition {
         ranks
     }
 
-    /// Emits the retractions first, so that the insert of a rank is the last word on it.
+    /// Emits the changes to the top rows. Retractions come first, so that the last change for each
+    /// rank is its insert.
     fn emit(&mut self, rank: &Rank, out: &mut Changes) {
         self.timers.deadline = None;
         let ranks = self.settle(rank).into_iter();
@@ -277,8 +280,8 @@ impl Partition {
         self.shown = now;
     }
 
-    /// The rows of a closed window stay valid, and so does the one that deduplication has let
-    /// through. Those of any other ranking are deleted.
+    /// Clears the partition, and retracts its rows. The rows of a closed window, and the one that
+    /// deduplication has let through, stay valid and are not retracted.
     fn expire(&mut self, rank: &Rank, out: &mut Changes) {
         if rank.firing == Firing::Continuous && rank.limit > 1 {
             for (row, place) in &self.shown {

@@ -1,5 +1,5 @@
-//! The latest time of each key, in constant memory. Keys displace each other, and no snapshot has
-//! them, so a time may be known only as an upper bound. No result depends on it, only losses.
+//! The latest time of each key, in constant memory. Keys evict each other and are not in snapshots,
+//! so a time may be known only as an upper bound. It affects only loss reports, never results.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ const PLACES: usize = 1 << 13;
 
 #[derive(Debug, Default)]
 pub(super) struct RecentTimes {
-    /// Empty until the first time is noted.
+    /// A hash table with one key per slot. Empty until the first time is recorded.
     places: Vec<Place>,
     of_all: Option<i64>,
 }
@@ -23,7 +23,7 @@ struct Place {
     latest: Latest,
 }
 
-/// The latest time of a key. Both are `i64::MIN` if it has had none.
+/// The latest time of a key. Both fields are `i64::MIN` if it has had none.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Latest {
     pub known: i64,
@@ -79,7 +79,7 @@ impl Latest {
     }
 }
 
-/// Marks results that are known to be wrong as a loss, and any others as a doubt.
+/// Marks the results in `times` as wrong if `is_known`, and otherwise as possibly wrong.
 pub(crate) fn mark(times: Range<i64>, is_known: bool, reporter: &mut dyn Reporter) {
     match is_known {
         true => reporter.mark(Loss::Late, times, 1),

@@ -1,8 +1,9 @@
 //! Collects the rows of a report in front of a node, and passes them on in an order that depends
 //! neither on their senders nor on their arrival; see [`Reorder`].
 //!
-//! The rows wait in a queue, which goes to disk like other state. A row that goes by its offset has
-//! that in place of its time there, and a change of a lookup's view the hash of its key.
+//! The rows wait in a queue, which spills to disk like other state. The queue orders them by time,
+//! but uses the offset instead for rows that are ordered by offset, and the hash of the key for
+//! changes of a lookup's view.
 //!
 //! ```text
 //! row      side u8 | position | time of its retraction, optional | columns until the end
@@ -30,15 +31,16 @@ pub(super) struct ReorderQueue {
     rows: Queue<Tied>,
     /// The rows that the node takes next. This is empty between two reports.
     pub released: Changes,
-    /// True if senders feed the node's stage, so that a report may lack the rows of some.
+    /// True if other tasks feed the node's stage, so that a report may lack the rows of some of
+    /// them.
     has_senders: bool,
     /// True during a report for which all senders have sent their rows.
     pub has_whole_round: bool,
-    /// Memory for a row.
+    /// A reusable buffer for an encoded row.
     encoded: Vec<u8>,
 }
 
-/// The rows of one millisecond, offset or hash.
+/// The rows that share one queue key: a millisecond, an offset or a hash.
 #[derive(Debug, Default)]
 struct Tied {
     rows: Vec<(Position, Box<[u8]>)>,
@@ -66,7 +68,7 @@ impl ReorderQueue {
         })
     }
 
-    /// Takes the first rows of the node's inbox.
+    /// Moves the first rows of the node's inbox into the queue.
     pub fn collect(&mut self, inbox: &mut Changes) {
         let mut count = 0;
         for (head, columns) in inbox.iter().take(STEP_ROWS) {
@@ -89,7 +91,7 @@ impl ReorderQueue {
         inbox.discard(count);
     }
 
-    /// `None` if the row need not wait.
+    /// The row's key in the queue; `None` if the row need not wait.
     fn moment_of(&self, head: Head, columns: &[u8]) -> Option<i64> {
         if let (Some(column), 1) = (self.order.view_key, head.side) {
             return Some((hash_bytes(key_in(columns, column)) >> 2) as i64);
@@ -105,8 +107,8 @@ impl ReorderQueue {
     }
 
     /// Releases the next rows, unless a sender may still have earlier ones. Call this only when the
-    /// nodes below are done with the report. `table` is that of a lookup. Returns false if it does
-    /// nothing.
+    /// nodes below are done with the report. `table` is the node's table, if it is a lookup.
+    /// Returns false if it does nothing.
     pub fn release(&mut self, table: Option<&Table<Functions>>) -> bool {
         let is_waiting = self.has_senders && !self.has_whole_round;
         if is_waiting || self.rows.deadline().is_none() {
@@ -166,8 +168,8 @@ impl ReorderQueue {
     }
 }
 
-/// Sorts the rows, and returns those that do not cancel out: how often a row is revised within a
-/// report depends on the senders. `cancelled` gets each other insert with its retraction.
+/// Sorts the rows, and returns those that do not cancel out, because the number of revisions within
+/// a report depends on the senders. `cancelled` gets each insert and retraction that cancel out.
 fn net_changes<'r>(
     rows: &mut [Change<'r>],
     mut cancelled: impl FnMut([Change<'r>; 2]),
@@ -187,12 +189,13 @@ fn net_changes<'r>(
     left
 }
 
-/// Passes on the changes of one key of a view: the retraction of its old row, then each row that
-/// the report both inserts and retracts, and last its new row. `has_row` is about the old one.
+/// Emits the changes of one key of a view: the retraction of its old row, then each row that the
+/// report both inserts and retracts, and last its new row. `has_row` is true if it has an old row.
 fn put_versions(changes: &mut [Change<'_>], has_row: bool, out: &mut Changes) {
     let mut between = Vec::new();
     let left = net_changes(changes, |pair| between.extend(pair));
-    // The old row may have been retracted and inserted again, and no retraction must delete it.
+    // Emit nothing if all changes cancel out: the old row may have been retracted and inserted
+    // again, and a final retraction would delete it.
     if has_row && left.is_empty() {
         return;
     }
@@ -212,7 +215,7 @@ fn put((head, columns): Change<'_>, out: &mut Changes) {
     out.push(head, &[columns]);
 }
 
-/// [`Tied::decode`] has checked the rows that were stored, so this is never `None`.
+/// Decodes a queued row. Never `None`, because [`Tied::decode`] has validated the stored rows.
 fn decode(row: &[u8]) -> Option<Change<'_>> {
     read_row(row).ok()
 }

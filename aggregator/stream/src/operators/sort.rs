@@ -1,5 +1,5 @@
-//! Holds rows back until the watermark has reached them, or the clock on a quiet stream, and emits
-//! them in the order of their times.
+//! Buffers rows and emits them in event time order, once the watermark has reached them. On an idle
+//! stream, the clock releases them instead.
 
 use std::sync::Arc;
 
@@ -22,11 +22,11 @@ pub(super) struct SortExecutor {
     /// True if a report of open windows releases all rows. See
     /// [`Plan::looks_up_at_once`](streamgauge_physical_plan::plan::Plan::looks_up_at_once).
     releases_early: bool,
-    /// Set if the rows keep their sides of a join: memory for a row behind the number of its side.
+    /// Set if the rows keep their join side: a buffer for prefixing a row with its side number.
     sided: Option<Vec<u8>>,
 }
 
-/// The rows of one millisecond. Each has the time of its retraction, if it is one.
+/// The buffered rows of one millisecond. A retraction is paired with its retraction time.
 #[derive(Debug, Default)]
 struct Waiting {
     rows: Vec<(Ordered, Option<i64>)>,
@@ -43,7 +43,8 @@ impl SortExecutor {
         }
     }
 
-    /// See [`streamgauge_physical_plan::tree::Kind::Interleave`]. Its rows are never retracted.
+    /// The executor of [`streamgauge_physical_plan::tree::Kind::Interleave`], whose rows are never
+    /// retracted.
     pub fn of_two_sides() -> SortExecutor {
         SortExecutor {
             sided: Some(Vec::new()),

@@ -1,4 +1,4 @@
-//! The nodes that keep no rows. A retraction takes the same way through them as its insert did.
+//! Executors of stateless nodes. They process a retraction in the same way as its insert.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::rows::changes::Head;
 #[derive(Debug)]
 pub(super) struct CalcExecutor {
     calc: Arc<Calc>,
-    /// Memory for objects.
+    /// A reusable buffer for the text of object values.
     text: String,
 }
 
@@ -76,7 +76,8 @@ impl Executor for Arc<Unnest> {
             Elements::List(list) => join_list(self, list, head, row, context),
             Elements::Rows(rows) => join_rows(self, rows, head, row, context),
             Elements::Watermark => {
-                // A watermark that is held back, or has yet to begin, is far before 1970.
+                // Emit NULL for a watermark that is held back or not yet set. It is far
+                // before 1970.
                 let watermark = Some(context.clock.closed_at).filter(|it| *it >= 0);
                 context.out.write(head, |out| {
                     out.extend_from_slice(row.first_columns(self.kept));
@@ -89,7 +90,7 @@ impl Executor for Arc<Unnest> {
     }
 }
 
-/// Emits nothing unless it can compute all rows.
+/// Joins `row` with each of `rows` whose conditions hold. Emits nothing if any of them fails.
 fn join_rows(
     unnest: &Unnest,
     rows: &[(Conditions, Vec<Output>)],
@@ -126,7 +127,7 @@ fn join_rows(
     Ok(())
 }
 
-/// Emits a row that has no elements, if the join is outer.
+/// For an outer join, emits a row that has no elements, padded with NULLs.
 fn pad(unnest: &Unnest, head: Head, kept: &[u8], context: &mut Context<'_>) {
     if unnest.is_outer {
         context.out.write(head, |out| {
@@ -177,7 +178,7 @@ fn join_list(
     Ok(())
 }
 
-/// An entry of a map has two columns. Without names for both, it is an object of them.
+/// Encodes a map entry as a key and a value column, or as one object of both if `width` is 1.
 fn put_entry(entry: Part<'_, '_>, width: usize, out: &mut Vec<u8>) {
     let (name, json) = (entry.name(), entry.text());
     if width == 1 {
@@ -189,8 +190,9 @@ fn put_entry(entry: Part<'_, '_>, width: usize, out: &mut Vec<u8>) {
     (2..width).for_each(|_| Value::Null.encode(out));
 }
 
-/// The members of an object go by these names. If it has none of them, they go by their positions,
-/// as the fields of a row do in Flink. A single name then stands for the whole element.
+/// Encodes an array element as the columns `names`. An object's members are matched by name or, if
+/// no name matches, by position, like the fields of a row in Flink. A single name that matches no
+/// member gets the whole element.
 fn put_element(names: &[String], element: Part<'_, '_>, out: &mut Vec<u8>) {
     let is_object = element.text().starts_with('{');
     let members = || element.children().take_while(|_| is_object);
@@ -212,7 +214,7 @@ fn put_element(names: &[String], element: Part<'_, '_>, out: &mut Vec<u8>) {
     }
 }
 
-/// The outline must be compact.
+/// Encodes a JSON value as one column. `part` must be from an outline of compact JSON.
 fn put_part(part: Part<'_, '_>, out: &mut Vec<u8>) {
     match part.text() {
         json if json.starts_with(['[', '{']) => Value::of_nested(json.into()).encode_typed(out),

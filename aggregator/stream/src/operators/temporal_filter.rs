@@ -1,4 +1,4 @@
-//! Passes the rows of the last so many milliseconds, and retracts each as it becomes older.
+//! A temporal filter: passes the rows of the last `length_ms`, and retracts each when it ages out.
 //!
 //! ```text
 //! key    position | columns
@@ -20,14 +20,14 @@ pub(super) struct TemporalFilterExecutor {
     rows: Store<Passed>,
     /// Once a bounded input has ended: the time of its last row, at which `now()` stops.
     last_time: Option<i64>,
-    /// Memory for a key.
+    /// A reusable buffer for a state key.
     key: Vec<u8>,
 }
 
 /// Equal rows that have passed the filter.
 #[derive(Debug, Default)]
 struct Passed {
-    /// Their last valid millisecond.
+    /// The last millisecond in which the rows pass the filter.
     deadline: i64,
     count: u64,
 }
@@ -42,7 +42,7 @@ impl TemporalFilterExecutor {
         }
     }
 
-    /// The last millisecond that is over.
+    /// The time up to which deadlines are due. It stops advancing when a bounded input ends.
     fn over_at(&mut self, context: &Context<'_>) -> i64 {
         if !context.clock.has_ended() {
             return context.clock.over_at;

@@ -27,16 +27,16 @@ const BITS_PER_DEPTH: u8 = 3;
 const DEPTH_MAX: u8 = 8;
 const LATEST: u8 = 255;
 
-/// The first byte of a snapshot's item says whether it is of the open windows or of the blocks.
+/// The first byte of a snapshot item: `OPEN` for open windows, `CLOSED` for blocks.
 pub(crate) const OPEN: u8 = 0;
 pub(crate) const CLOSED: u8 = 1;
 
 #[derive(Debug, Default)]
 pub(crate) struct Blocks {
     pub store: Store<Block>,
-    /// The depth of the last block that was written. The next one mostly has the same.
+    /// The depth of the last block written. It is tried first, since the next is usually the same.
     depth: u8,
-    /// Memory for an entry.
+    /// A reusable buffer for encoding an entry.
     entry: Vec<u8>,
 }
 
@@ -83,21 +83,22 @@ impl Blocks {
         });
     }
 
-    /// Removes the only value of a group. Without one, its block need not be written again.
+    /// Removes and returns a group's only value. If there is none, the block is not marked changed.
     pub fn remove(&mut self, end: i64, group: &[u8]) -> Option<Vec<u8>> {
         let mut found = None;
         self.read(end, group, |value| found = Some(value.to_vec()));
         found.inspect(|_| self.take(end, group, |_| true))
     }
 
-    /// How many times the usual limit a group's block takes, rounded up.
+    /// The size of a group's block as a multiple of `BLOCK_BYTES_MAX`, rounded down, plus one.
     pub fn oversize(&self, end: i64, group: &[u8]) -> u64 {
         let hash = hash_bytes(group);
         let block = self.store.get(&key(self.leaf_depth(end, hash), end, hash));
         block.map_or(0, |it| it.entries.len() / BLOCK_BYTES_MAX.get()) as u64 + 1
     }
 
-    /// `expiry` gives the floor at which the values of this `end` are dropped.
+    /// Appends a value for a group. `expiry` returns the floor at which values of this `end`
+    /// expire.
     #[inline]
     pub fn append(
         &mut self,
@@ -114,7 +115,7 @@ impl Blocks {
         self.entry = entry;
     }
 
-    /// The timestamp of the group's latest result, as far as [`Blocks::note_result`] was told.
+    /// The latest timestamp that was passed to [`Blocks::note_result`] for the group.
     pub fn latest_result(&self, group: &[u8]) -> Option<i64> {
         self.store.get(&[&[LATEST], group].concat())?.expiry
     }
@@ -155,7 +156,7 @@ impl Blocks {
         let depth = self.leaf_depth(end, hash);
         let expiry = Some(expiry());
         let overflow = self.store.update(&key(depth, end, hash), |block| {
-            // A block that is oversized already mostly has one group, so one entry is compared.
+            // An already oversized block usually holds one group, so compare only its first entry.
             let compared = match block.entries.len() > BLOCK_BYTES_MAX.get() {
                 true => 1,
                 false => usize::MAX,
@@ -207,7 +208,7 @@ impl Blocks {
     }
 }
 
-/// The `end` for values with arbitrary times. Those of about a second share their blocks.
+/// Rounds an arbitrary time up to a block's `end`, so that about a second of values share blocks.
 pub(crate) fn end_of_block(time: i64) -> i64 {
     time | 1023
 }
@@ -221,7 +222,7 @@ fn key(depth: u8, end: i64, hash: u64) -> [u8; 13] {
     key
 }
 
-/// The group, the value and all bytes of each entry.
+/// Iterates over a block's entries, yielding the group, the value and the whole encoded entry.
 #[inline]
 fn entries(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8], &[u8])> {
     std::iter::from_fn(
@@ -235,7 +236,8 @@ fn entries(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8], &[u8])> {
     )
 }
 
-/// Groups mostly differ at their ends, which saves the call of `memcmp`.
+/// Compares two group names. Names usually differ at the end, so checking that first avoids
+/// `memcmp`.
 #[inline]
 fn is_same(group: &[u8], other: &[u8]) -> bool {
     group.last_chunk::<4>() == other.last_chunk() && group == other

@@ -1,6 +1,6 @@
-//! Shortens the state that is a store with something beside it.
+//! A delegation macro for state types that wrap a store.
 
-/// Implements these methods of [`AnyStore`](super::store::AnyStore) by those of a field.
+/// Implements the listed methods of [`AnyStore`](super::store::AnyStore) by forwarding to a field.
 macro_rules! forward {
     ($field:ident: $($method:ident),+) => {
         $(forward!(@$method $field);)+

@@ -1,15 +1,13 @@
-//! A table of groups in which each has a small number for as long as it is there.
+//! A table of groups, in which each group has a small id that is stable until it is removed.
 //!
 //! A job can have millions of groups, most of them with a few numbers in one window. So a small
 //! group is *packed* while it is not in use: its name and its state are bytes in a single piece of
-//! memory. [`Groups::load`] unpacks a group and [`Groups::store`] packs it again, which together
-//! takes less time than a visit to memory that is not in the processor's cache. Large groups are
-//! *loose*: they stay as they are.
+//! memory. [`Groups::load`] unpacks a group and [`Groups::store`] packs it again, which together is
+//! faster than one CPU cache miss. Large groups are *loose*: they stay unpacked.
 //!
-//! Most of the time for a group among millions is spent waiting for memory: for the hash table,
-//! then for the slot, which has room for most packed groups. A processor can wait for many places
-//! at once if a short loop asks for them. So callers *fetch* the groups that they need next, which
-//! only reads them into the cache.
+//! With millions of groups, most of a lookup's time goes to two cache misses: one in the hash
+//! table, and one for the slot, which holds most packed groups inline. The CPU overlaps many misses
+//! if a short loop causes them. So callers *fetch* (prefetch) the groups that they need next.
 
 use std::hash::BuildHasher;
 use std::hint::black_box;
@@ -24,26 +22,26 @@ use super::packed::{ALLOCATION_BYTES, Packed};
 use super::size::reserve_for;
 use super::slots::Slots;
 
-/// Groups with more memory than this are loose.
+/// Groups with a larger heap size are not packed.
 pub(crate) const PACKED_BYTES_MAX: usize = 320;
 
-/// How many groups are fetched together.
+/// The number of groups that are prefetched together.
 pub(crate) const FETCHED_MAX: usize = if cfg!(test) { 3 } else { 64 };
 
 pub type Fetched<T> = SmallVec<T, FETCHED_MAX>;
 
-/// So many groups are in the processor's cache anyway.
+/// Up to this many groups fit in the CPU cache, so prefetching them is skipped.
 const CACHED_MAX: Knob<usize> = Knob {
     production: 8_192,
     test: 1,
 };
 
-/// The number of a group. After the group is removed, another one may get it.
+/// The id of a group. It may be reused after the group is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupId(u32);
 
 impl GroupId {
-    /// The numbers are small, and can be the places in a list.
+    /// The id as an index. Ids are small, so they can index a `Vec`.
     pub fn index(self) -> usize {
         self.0 as usize
     }
@@ -53,17 +51,17 @@ impl GroupId {
     }
 }
 
-/// The state of a group.
+/// The state of a group, which can be packed into bytes.
 pub(crate) trait Packable {
-    /// The part of the job that is needed to pack it.
+    /// The job settings that are needed to pack and unpack the state.
     type Rules;
 
     fn empty() -> Self;
 
-    /// Prepares the value for the state of a new group, but keeps its memory.
+    /// Resets the state for a new group, but keeps its allocations.
     fn reset(&mut self);
 
-    /// Approximate memory, besides the value itself.
+    /// The approximate heap size.
     fn heap_bytes(&self) -> usize;
 
     fn pack(&self, rules: &Self::Rules, out: &mut Vec<u8>);
@@ -73,15 +71,15 @@ pub(crate) trait Packable {
 
 #[derive(Debug)]
 pub struct Groups<G> {
-    // The hasher's seed affects only the place in memory; nothing that leaves merge depends on it.
+    // The random seed affects only the table's memory layout, not any output of merge.
     hasher: RandomState,
     table: Index,
     slots: Slots<Slot<G>>,
     /// True if small groups are packed.
     packs: bool,
-    /// The packed group that was loaded last.
+    /// The unpacked state of the packed group that was loaded last.
     loaded: G,
-    /// Memory for packing.
+    /// A reusable buffer for packing.
     state: Vec<u8>,
     bytes: usize,
     reserved_bytes: usize,
@@ -97,13 +95,13 @@ enum Slot<G> {
 struct Loose<G> {
     name: Box<[u8]>,
     group: G,
-    /// The memory that was counted when the group was last stored.
+    /// The group's heap size when it was last stored.
     bytes: usize,
 }
 
 impl<G: Packable> Groups<G> {
-    /// A table that packs small groups if `packs` is true. If a state can grow without bounds, it
-    /// must not be packed each time that a record is added.
+    /// Creates a table that packs small groups if `packs` is true. Pass false for state that can
+    /// grow without bound, which must not be repacked for each record.
     pub fn new(packs: bool) -> Groups<G> {
         Groups {
             hasher: RandomState::default(),
@@ -154,12 +152,12 @@ impl<G: Packable> Groups<G> {
         self.slots.get(id).map(Slot::name)
     }
 
-    /// The numbers of all groups.
+    /// The ids of all groups.
     pub fn ids(&self) -> Vec<GroupId> {
         self.slots.iter().map(|(id, _)| id).collect()
     }
 
-    /// Fetches groups; see the top of this file.
+    /// Prefetches the groups into the CPU cache, if the table is large.
     pub fn fetch(&self, ids: impl Iterator<Item = GroupId> + Clone) {
         if !self.are_many() {
             return;
@@ -174,8 +172,8 @@ impl<G: Packable> Groups<G> {
         }
     }
 
-    /// Fetches up to [`FETCHED_MAX`] groups by their hashes, or the places where they would be.
-    /// Returns the groups that were fetched.
+    /// Prefetches up to [`FETCHED_MAX`] groups by hash, or the buckets where they would be
+    /// inserted. Returns the ids of the prefetched groups.
     pub fn fetch_hashed(&self, hashes: &[Hash]) -> Fetched<GroupId> {
         if !self.are_many() {
             return Fetched::new();
@@ -189,13 +187,13 @@ impl<G: Packable> Groups<G> {
         ids
     }
 
-    /// True if fetching is worth its time.
+    /// True if the table is large enough for prefetching to help.
     fn are_many(&self) -> bool {
         self.len() > CACHED_MAX.get()
     }
 
-    /// A group's name and state; `None` if it has been removed. Changes count only once the group
-    /// is stored, which must happen before another one is loaded.
+    /// Returns a group's name and state, or `None` if it has been removed. To keep changes, call
+    /// `store` before loading another group.
     pub fn load(&mut self, id: GroupId, rules: &G::Rules) -> Option<(&[u8], &mut G)> {
         match self.slots.get_mut(id)? {
             Slot::Packed(packed) => {
@@ -228,13 +226,13 @@ impl<G: Packable> Groups<G> {
         }
     }
 
-    /// The state for a group that is to be inserted.
+    /// Returns an empty state to fill in before calling `insert`.
     pub fn load_new(&mut self) -> &mut G {
         self.loaded.reset();
         &mut self.loaded
     }
 
-    /// Reads a part of a group without loading it, from its packed state or else from its value.
+    /// Reads from a group without loading it: with `of_packed` if it is packed, else `of_loose`.
     #[inline]
     pub fn peek<T>(
         &self,
@@ -248,7 +246,7 @@ impl<G: Packable> Groups<G> {
         })
     }
 
-    /// Takes the changes of the group that was loaded last.
+    /// Writes back the changes to the group that was loaded last.
     pub fn store(&mut self, id: GroupId, rules: &G::Rules) {
         let Some(slot) = self.slots.get_mut(id) else {
             return;
@@ -274,7 +272,7 @@ impl<G: Packable> Groups<G> {
         self.reserved_bytes += slot.reserved_bytes();
     }
 
-    /// Adds the group that [`Groups::load_new`] has begun. There must be none of this name.
+    /// Adds the state from [`Groups::load_new`] as a new group. The name must not exist yet.
     pub fn insert(&mut self, name: &[u8], rules: &G::Rules) -> GroupId {
         let slot = if self.packs && is_small(&self.loaded) {
             pack(&self.loaded, rules, &mut self.state);
@@ -300,7 +298,8 @@ impl<G: Packable> Groups<G> {
         }
     }
 
-    /// Replaces the state of a packed group. `None` if the group is loose, or `change` declines.
+    /// Replaces the state of a packed group. `None` if the group is loose, or `change` returns
+    /// `None`.
     #[inline]
     pub fn change_packed<'s>(
         &mut self,
@@ -327,7 +326,7 @@ impl<G: Packable> Groups<G> {
 
     /// Removes groups, and passes each to `removed` with its name.
     pub fn remove(&mut self, ids: &[GroupId], mut removed: impl FnMut(GroupId, &[u8])) {
-        // When most groups go, it is less work to list the others anew.
+        // When most groups are removed, it is faster to rebuild the index from the rest.
         let lists_anew = ids.len() > CACHED_MAX.get() && ids.len() > self.len() / 3 * 2;
         for ids in ids.chunks(FETCHED_MAX) {
             self.fetch(ids.iter().copied());
@@ -374,9 +373,9 @@ impl<G> Slot<G> {
         }
     }
 
-    /// The memory of the group.
+    /// The group's size in memory, including its table entries.
     fn bytes(&self) -> usize {
-        // The group's number is in the hash table, in the list of its next window, and among the
+        // The cost of the group's id in the hash table, in the list of its next window, and in the
         // changes for the next snapshot.
         const NUMBERS_BYTES: usize = 26;
         let in_tables = size_of::<Slot<G>>() + NUMBERS_BYTES;
@@ -400,7 +399,7 @@ impl<G: Packable> Loose<G> {
     }
 }
 
-/// Reads a few bytes into the cache. They may lie in two of its lines.
+/// Prefetches a short slice by reading both ends, since it may span two cache lines.
 #[inline]
 pub(crate) fn touch(bytes: &[u8]) {
     if let [first, .., last] = bytes {

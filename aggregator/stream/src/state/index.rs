@@ -1,8 +1,8 @@
-//! The hash table that finds the number of a group.
+//! The hash table that maps a group's name to its id.
 //!
-//! An entry holds the hash beside the number, and lies at the first free place from its hash on. So
-//! a search mostly reads one line of memory, whose address is known in advance, and the table grows
-//! without reading any names. A general table needs two lines, and hides their addresses.
+//! It uses linear probing, and each entry stores the hash with the id. So a lookup usually reads
+//! one cache line, whose address can be prefetched, and the table grows without reading any names.
+//! A general-purpose table needs two cache lines, and does not expose their addresses.
 
 use std::num::NonZeroU32;
 
@@ -10,7 +10,7 @@ use super::groups::GroupId;
 
 #[derive(Debug)]
 pub struct Index {
-    /// The length is a power of two. At least a quarter is free.
+    /// The buckets. Their number is a power of two, and at least a quarter of them are free.
     places: Vec<Option<(Hash, GroupId)>>,
     len: usize,
 }
@@ -20,7 +20,7 @@ pub struct Hash(NonZeroU32);
 
 impl Hash {
     pub fn new(hash: u64) -> Hash {
-        // Fast hashes of similar names are not even enough for neighbouring places.
+        // Mix the bits: fast hashes of similar names are too uneven for linear probing.
         let mixed = (hash ^ hash >> 32).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
         Hash(NonZeroU32::new(mixed as u32).unwrap_or(NonZeroU32::MIN))
     }
@@ -38,7 +38,7 @@ impl Index {
         self.len
     }
 
-    /// Reads into the processor's cache where a search for this hash begins.
+    /// Prefetches the buckets at which a search for this hash begins.
     #[inline]
     pub fn fetch(&self, hash: Hash) {
         let home = self.home(hash);
@@ -50,7 +50,7 @@ impl Index {
         self.places[self.search(hash, is_wanted)].map(|(_, id)| id)
     }
 
-    /// Adds a group that is not there.
+    /// Adds a group, which must not be in the table yet.
     pub fn insert(&mut self, hash: Hash, id: GroupId) {
         self.len += 1;
         if self.len > self.places.len() / 4 * 3 {
@@ -71,7 +71,7 @@ impl Index {
             return;
         }
         self.len -= 1;
-        // Searches end at a gap, so entries whose search would pass it move into it.
+        // Probing stops at an empty bucket, so shift back the entries whose probe crosses the gap.
         let mut at = self.wrapped(gap + 1);
         while let Some((hash, _)) = self.places[at] {
             let distance = |from| self.wrapped(at.wrapping_sub(from));
@@ -97,7 +97,7 @@ impl Index {
         self.places[free] = Some((hash, id));
     }
 
-    /// The place of the wanted entry, or the free one where it would be.
+    /// The bucket of the wanted entry, or the free bucket where it would be inserted.
     #[inline]
     fn search(&self, hash: Hash, is_wanted: impl Fn(GroupId) -> bool) -> usize {
         let mut at = self.home(hash);

@@ -20,18 +20,18 @@ use crate::state::sst::{
 
 const FORMAT: u8 = 1;
 
-/// A flush takes at most so many cells, which bounds its time.
+/// The maximum number of cells in one flush, which bounds its duration.
 pub(crate) const FLUSH_CELLS_MAX: usize = 400_000;
 
-/// Passes each cache of an operator to its argument.
+/// A function that calls the given visitor on each cache of an operator.
 pub(super) type Caches<'c> = &'c mut dyn FnMut(&mut dyn FnMut(&mut dyn Cache));
 
 #[derive(Debug)]
 pub(crate) struct LiveRuns {
     pub backing: Backing,
-    /// The oldest first.
+    /// The live runs, oldest first.
     runs: Vec<Arc<Run>>,
-    /// The runs of a replaced operator, for as long as it is read.
+    /// The runs of a replaced operator, for as long as that operator is still being read.
     retired: Vec<Weak<Run>>,
     next_id: u64,
     /// Chunks that the runtime has not taken yet.
@@ -39,7 +39,7 @@ pub(crate) struct LiveRuns {
     pub index_bytes: usize,
 }
 
-/// The stores of a manifest, by number.
+/// The saved head and timer positions of each store in a manifest, by store number.
 pub struct Heads<'m>(BTreeMap<u32, (&'m [u8], TimerPlaces)>);
 
 /// For each kind of timer, how far each run's timers have been read.
@@ -52,7 +52,7 @@ impl LiveRuns {
             backing: Backing::new(source, hash_key),
             runs: Vec::new(),
             retired: Vec::new(),
-            // Ids appear in messages, so they must not reveal the key.
+            // Hash the first id, since ids appear in messages and must not reveal the hash key.
             next_id: hash_key.rank(b"first run"),
             chunks: VecDeque::new(),
             index_bytes: 0,
@@ -82,7 +82,7 @@ impl LiveRuns {
             .for_each(|run| run.commit());
     }
 
-    /// Begins anew without runs. The old ones count as live until the result is dropped.
+    /// Removes and returns all runs. They still count as live until the returned list is dropped.
     pub fn retire(&mut self) -> Vec<Arc<Run>> {
         self.retired = self.all().map(|run| Arc::downgrade(&run)).collect();
         self.index_bytes = 0;
@@ -94,7 +94,7 @@ impl LiveRuns {
         RunId(self.next_id)
     }
 
-    /// Writes a run of about `bytes_max` at most. Returns false if no cell has changed.
+    /// Flushes changed cells to a new run of up to about `bytes_max`. False if there are none.
     pub fn flush(&mut self, caches: Caches<'_>, bytes_max: usize) -> bool {
         let mut writer = Writer::new(self.new_id(), self.backing.source());
         let mut cells_left = FLUSH_CELLS_MAX;
@@ -151,7 +151,7 @@ impl LiveRuns {
         });
     }
 
-    /// Gives the runs to the stores. For `added`, see [`super::store::Cold::set_runs`].
+    /// Passes the current runs to each store. For `added`, see [`super::store::Cold::set_runs`].
     fn announce(
         &mut self,
         caches: Caches<'_>,
@@ -165,7 +165,7 @@ impl LiveRuns {
         });
     }
 
-    /// No cell may wait for a flush, unless it is only to be written again as it is.
+    /// Encodes the manifest. Flush first: a cell may be pending only if it equals its stored copy.
     pub fn manifest(&self, caches: Caches<'_>) -> Vec<u8> {
         let mut out = vec![FORMAT];
         out.extend(self.backing.hash_key().0.map(u64::to_le_bytes).concat());
@@ -227,7 +227,8 @@ impl LiveRuns {
     ) -> Result<(), CodecError> {
         let mut outcome = Ok(());
         self.announce(caches, |cache| {
-            // A store without a head had its cells in the snapshot.
+            // A store without a head in the manifest was restored from the snapshot's items
+            // instead.
             let Some((head, places)) = heads.remove(&cache.cold().store()) else {
                 return Default::default();
             };

@@ -1,4 +1,4 @@
-//! The state of operators. It knows no operator.
+//! State storage for operators. It does not depend on any operator.
 //!
 //! A [`store`] has cells by key, with timers, as a cache over the sorted runs of [`sst`]. `table`,
 //! `queue` and `blocks` build on it. `groups` packs the many small groups of windows and totals.

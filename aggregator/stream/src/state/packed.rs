@@ -1,4 +1,4 @@
-//! The bytes of a packed group; see [`super::groups`].
+//! The byte layout of a packed group; see [`super::groups`].
 //!
 //! ```text
 //! the name, as length-prefixed bytes | the state | some bytes of no meaning
@@ -9,7 +9,7 @@ use streamgauge_common::codec::{Reader, put_bytes};
 /// With its tag, a short group fills one line of the processor's cache.
 const SHORT_BYTES: usize = 63;
 
-/// The memory that an allocator needs for itself, each time.
+/// The allocator's overhead for each allocation.
 pub(super) const ALLOCATION_BYTES: usize = 8;
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl Packed {
         Packed::Long(bytes.into())
     }
 
-    /// The name, and all that follows it.
+    /// Splits the bytes into the name and the rest: the state and any padding.
     #[inline(always)]
     pub fn split(&self) -> (&[u8], &[u8]) {
         match self {
@@ -83,8 +83,8 @@ fn split_long(bytes: &[u8]) -> (&[u8], &[u8]) {
     (name, &bytes[bytes.len() - reader.remaining()..])
 }
 
-/// Allocators give out memory in steps of 16 bytes, of which they need some themselves. If long
-/// groups use the whole of it, most can grow in place.
+/// Rounds a length up to the usable size of its allocation, so that most long groups can grow in
+/// place. Allocators hand out multiples of 16 bytes, including their own overhead.
 #[inline]
 fn padded(length: usize) -> usize {
     match length {

@@ -1,4 +1,4 @@
-//! The temporary storage for the windows of a query that ends.
+//! Temporary storage for the windows of a bounded query.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use crate::state::sst::external_sort::{BUFFER_BYTES, SpillStore};
 #[derive(Debug)]
 pub struct PaneSpill {
     pub store: Arc<dyn SpillStore>,
-    /// An operator with less state keeps it.
+    /// An operator with at most this much state does not spill.
     pub(crate) bytes_min: usize,
     pub runs: usize,
-    /// Why the store had no room when it was last asked.
+    /// The error of the last check for room in the store, if it failed.
     pub shortage: Option<String>,
 }
 
@@ -25,7 +25,7 @@ impl PaneSpill {
         }
     }
 
-    /// The memory of the buffers.
+    /// The total size of the runs' read buffers.
     pub fn bytes(&self) -> usize {
         self.runs * BUFFER_BYTES
     }

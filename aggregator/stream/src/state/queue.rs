@@ -1,9 +1,10 @@
-//! Rows that wait for the watermark, so that they go on in the order of their times.
+//! A queue that holds rows until the watermark reaches them, and releases them in time order.
 //!
-//! Snapshots have a [`Store`] with one cell for each millisecond. Most rows leave before the next
-//! snapshot, so plain rows wait in a much cheaper write buffer, which is flushed into the store
-//! when a snapshot or a run begins. A millisecond is in one of the two, and has the same size in
-//! both, so neither outputs nor the state size depend on when that happens.
+//! Snapshots contain a [`Store`] with one cell for each millisecond. Most rows leave before the
+//! next snapshot, so plain rows wait in a much cheaper write buffer, which is flushed into the
+//! store when a snapshot or a run begins. A millisecond is in either the buffer or the store, and
+//! has the same size in both, so neither outputs nor the state size depend on when the buffer is
+//! flushed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -18,12 +19,12 @@ use super::store::{AnyStore, Backing, Cache, Cached, Cell, Cold, Flush, Store};
 
 /// The buffer is divided into spans of this length, with one bit for each millisecond.
 const SPAN_MS: i64 = u128::BITS as i64;
-/// A span gives memory back once it has this much room for rows that have left.
+/// The number of unused row slots that a span may keep before it is shrunk.
 const SPARE_ROWS_MAX: Knob<usize> = Knob {
     production: 1024,
     test: 1,
 };
-/// The same for their columns.
+/// The number of bytes of released rows that a span may keep before it is compacted.
 const SPARE_BYTES_MAX: Knob<usize> = Knob {
     production: 1 << 20,
     test: 64,
@@ -40,7 +41,7 @@ pub(crate) trait Moment: Cell {
 #[derive(Debug, Default)]
 pub(crate) struct Queue<M> {
     stored: Store<M>,
-    /// By the time divided by [`SPAN_MS`]. None is empty.
+    /// The write buffer, keyed by time divided by [`SPAN_MS`]. No span is empty.
     spans: BTreeMap<i64, Span>,
     /// The first time in `spans`.
     first_buffered: Option<i64>,
@@ -51,20 +52,20 @@ pub(crate) struct Queue<M> {
 #[derive(Debug)]
 struct Buffered {
     position: Position,
-    /// In [`Span::bytes`].
+    /// The range of the row's columns in [`Span::bytes`].
     row: Range<usize>,
 }
 
 #[derive(Debug, Default)]
 struct Span {
-    /// The milliseconds that have rows.
+    /// A bitmap of the milliseconds that have rows.
     occupied: u128,
     rows: VecDeque<Buffered>,
-    /// The columns of the rows, also of some that have left.
+    /// The columns of the rows, including some rows that were already released.
     bytes: Vec<u8>,
     is_unsorted: bool,
     released_bytes: usize,
-    /// The time of the row that left last.
+    /// The time of the row that was released last.
     released_at: Option<i64>,
 }
 
@@ -72,7 +73,7 @@ fn place_of(time: i64) -> (i64, u128) {
     (time.div_euclid(SPAN_MS), 1 << time.rem_euclid(SPAN_MS))
 }
 
-/// Finds or adds a span. One that follows the last is likely to get as many rows.
+/// Finds or adds a span. A span that follows the last one is preallocated to that one's size.
 #[inline]
 fn span_of(spans: &mut BTreeMap<i64, Span>, number: i64) -> &mut Span {
     let (rows, bytes) = match spans.last_key_value() {
@@ -96,7 +97,7 @@ impl<M: Moment> Queue<M> {
             && (self.spans.get(&number)).is_none_or(|span| span.occupied & bit == 0)
             && self.stored.get(&time.to_le_bytes()).is_some();
         let span = (!is_stored).then(|| span_of(&mut self.spans, number));
-        // Each out-of-order event would have its span sorted again.
+        // Put a row that is not after `released_at` in the store, to avoid sorting the span again.
         let Some(span) = span.filter(|span| span.released_at < Some(time)) else {
             return self.update(time, |moment| moment.add_plain(position, row));
         };
@@ -114,7 +115,7 @@ impl<M: Moment> Queue<M> {
         span.rows.push_back(Buffered { position, row });
     }
 
-    /// Changes the moment of a time.
+    /// Changes the stored cell of `time`, after moving any buffered rows of that time into it.
     pub fn update(&mut self, time: i64, change: impl FnOnce(&mut M)) {
         let (number, bit) = place_of(time);
         let span = self.spans.get(&number);
@@ -124,8 +125,8 @@ impl<M: Moment> Queue<M> {
         self.stored.update(&time.to_le_bytes(), change);
     }
 
-    /// Takes out the first millisecond. Returns its moment if it was stored. Otherwise `plain` gets
-    /// its rows, in the order of their positions.
+    /// Removes the first millisecond. Returns its cell if it was in the store. Otherwise passes its
+    /// buffered rows to `plain`, in the order of their positions.
     pub fn pop(&mut self, mut plain: impl FnMut(Position, &[u8])) -> Option<M> {
         let first = self.deadline()?;
         if self.first_buffered != Some(first) {
@@ -215,7 +216,7 @@ impl Span {
         }
     }
 
-    /// The sort is stable, so the rows of one record keep their order.
+    /// Sorts the rows by position. The sort is stable, so the rows of one record keep their order.
     fn sort(&mut self) {
         if std::mem::take(&mut self.is_unsorted) {
             self.rows.make_contiguous().sort_by_key(|row| row.position);
@@ -265,7 +266,7 @@ impl<M: Moment> AnyStore<M::Context> for Queue<M> {
     }
 }
 
-/// The buffer counts as changed cells.
+/// The write buffer is counted as changed cells.
 impl<M: Moment> Cache for Queue<M> {
     fn cold(&mut self) -> &mut Cold {
         Cache::cold(&mut self.stored)

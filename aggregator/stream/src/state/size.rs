@@ -1,8 +1,8 @@
-//! The size of state, and how much of it a snapshot has.
+//! The size of operator state, and the extent of snapshots.
 
 use streamgauge_logical_plan::declaration::Limits;
 
-/// A snapshot encodes a group or a key as a whole. Up to this size, its copies are not counted.
+/// A snapshot copies a group or a key whole. Up to this size, no memory is reserved for the copies.
 const SMALL_BYTES_MAX: usize = 8 << 20;
 
 /// The state that an operator keeps down to the floor. It counts towards no limit.
@@ -11,24 +11,24 @@ pub struct ClosedState {
     pub bytes: usize,
     /// The lowest floor that frees some of it.
     pub(crate) expiry: Option<i64>,
-    /// Set if the state costs too much beyond this size, whatever the disk has.
+    /// A size limit for state that is too expensive beyond it, regardless of free disk space.
     pub bytes_max: Option<usize>,
-    /// True if it includes the table of a lookup, which does count.
+    /// True if the state includes the table of a lookup, which does count towards limits.
     pub(crate) has_table: bool,
 }
 
-/// The share of a store's cells that only the floor keeps.
+/// An estimate of the share of a store's cells that are kept only because of the floor.
 ///
-/// No store counts its open cells. It spans some number of periods, each as long as a cell is open,
-/// and one of them had at least the average size. So that size counts, and a job reaches a limit
-/// only if it would have without the floor.
+/// Stores do not count their open cells. A store spans a number of periods, each as long as a cell
+/// is open, and at least one period had the average size or more. Only that average counts towards
+/// limits, so a job reaches a limit only if it would have without the floor.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClosedShare {
     periods: usize,
 }
 
 impl ClosedShare {
-    /// `expiry` is that of the store's first cell.
+    /// Estimates the share. `expiry` is the store's earliest expiry time.
     pub fn new(expiry: Option<i64>, watermark: i64, period_ms: i64) -> ClosedShare {
         let closed_ms = expiry.map_or(0, |it| watermark.saturating_sub(it).saturating_add(1));
         let closed = closed_ms
@@ -62,7 +62,7 @@ pub(super) fn reserve_for(bytes: usize) -> usize {
     2 * bytes.saturating_sub(SMALL_BYTES_MAX)
 }
 
-/// How much of the state a snapshot has.
+/// How much of the state a snapshot contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
     Everything,
@@ -73,7 +73,7 @@ pub enum Extent {
 /// The size of an operator's state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StateSize {
-    /// Windows that have something to report.
+    /// The number of windows that have results to emit.
     pub windows: usize,
     pub groups: usize,
     /// Approximate memory.

@@ -1,7 +1,7 @@
-//! Values by the numbers of their groups.
+//! A slab of values, indexed by group id.
 //!
-//! The values lie in pages. So nothing is copied when there are more, and memory goes back when a
-//! window with many groups has ended.
+//! The values are stored in pages. So growing copies nothing, and memory is freed when a window
+//! with many groups has ended.
 
 use super::groups::GroupId;
 
@@ -10,7 +10,7 @@ const PAGE_SLOTS: usize = if cfg!(test) { 4 } else { 1024 };
 #[derive(Debug)]
 pub(super) struct Slots<T> {
     pages: Vec<Page<T>>,
-    /// All numbers that were ever given out are below this one.
+    /// One more than the highest id ever assigned.
     end: usize,
     free: Vec<GroupId>,
 }
@@ -21,7 +21,7 @@ struct Page<T> {
     used: usize,
 }
 
-/// A value of up to 64 bytes lies in one line of the processor's cache.
+/// A slot, aligned so that a value of up to 64 bytes occupies one cache line.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Place<T>(Option<T>);
@@ -40,7 +40,7 @@ impl<T> Slots<T> {
         self.place(id)?.0.as_ref()
     }
 
-    /// Reads a slot into the processor's cache, without a branch that would wait for it.
+    /// Prefetches a slot into the CPU cache, without branching on its contents.
     #[inline(always)]
     pub fn fetch(&self, id: GroupId) {
         if let Some(place) = self.place(id) {
@@ -62,7 +62,7 @@ impl<T> Slots<T> {
         page.slots.get_mut(id.index() % PAGE_SLOTS)?.0.as_mut()
     }
 
-    /// All values, in the order of their numbers.
+    /// Iterates over all values in id order.
     pub fn iter(&self) -> impl Iterator<Item = (GroupId, &T)> {
         let pages = self.pages.iter().enumerate();
         pages
@@ -83,7 +83,7 @@ impl<T> Slots<T> {
         }
         let page = &mut self.pages[number];
         if at >= page.slots.len() {
-            // Most jobs never fill the first page.
+            // Grow the first page gradually, since most jobs never fill it.
             let length = if number == 0 {
                 (at + 1).next_power_of_two()
             } else {

@@ -1,8 +1,8 @@
-//! Which groups the next snapshot needs, and which of them the present one still has to write.
+//! Tracks which groups the next snapshot needs, and which the current one has yet to write.
 //!
-//! A snapshot of a large state takes a while, and merge goes on meanwhile. So a group that is about
-//! to change is written first, if the snapshot does not have it yet. Each group then has the state
-//! of the moment at which the snapshot began.
+//! A snapshot of a large state takes a while, and merge continues meanwhile. So a group that is
+//! about to change is written first, if the snapshot does not have it yet. The snapshot thus has
+//! each group's state as of the moment when it began.
 
 use streamgauge_common::codec::{put_bytes, put_written};
 
@@ -11,24 +11,24 @@ use super::size::Extent;
 
 /// The group has changed since the present snapshot began, and is in `changed`.
 const CHANGED: u8 = 1;
-/// The present snapshot, or one before it, has the group or will get it.
+/// The group is, or will be, in the current snapshot or an earlier one.
 const SAVED: u8 = 2;
 /// The present snapshot still has to write the group.
 const DUE: u8 = 4;
-/// There is a group with this number.
+/// A group with this id exists.
 const THERE: u8 = 8;
 
-/// When a large window closes, the names of its groups would take as much memory as it did. Past
-/// this size they are dropped, and the next snapshot has to have everything.
+/// The size limit for the names of removed groups, which could otherwise take as much memory as a
+/// large window that has closed. Beyond it, they are dropped, and the next snapshot must be full.
 const GONE_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unsaved {
-    /// By the group's number.
+    /// The flags of each group, indexed by group id.
     marks: Vec<u8>,
-    /// Each number is in it once. A group may have got the number of another that has gone.
+    /// The ids of the changed groups, each listed once. An id may have been reused since.
     changed: Vec<GroupId>,
-    /// The items of groups that a snapshot has and that are no longer there.
+    /// The removal items for groups that are in a snapshot but no longer exist.
     gone: Vec<u8>,
     has_dropped_gone: bool,
     present: Present,
@@ -38,14 +38,14 @@ pub(crate) struct Unsaved {
 #[derive(Debug, Default)]
 struct Present {
     gone: Vec<u8>,
-    /// Items of groups that have changed since.
+    /// The items of groups that were written early, because they were about to change.
     early: Vec<u8>,
     due: Vec<GroupId>,
 }
 
 /// The next thing to write.
 pub(crate) enum Next {
-    /// Whole items.
+    /// Complete encoded items.
     Items(Vec<u8>),
     Group(GroupId),
 }
@@ -65,7 +65,7 @@ impl Unsaved {
         was_due
     }
 
-    /// Notes that a group is removed. [`Unsaved::note_change`] comes before.
+    /// Records that a group is removed. Call [`Unsaved::note_change`] first.
     pub fn note_removal(&mut self, id: GroupId, name: &[u8]) {
         let mark = self.mark(id);
         let was_saved = *mark & SAVED != 0;
@@ -84,7 +84,7 @@ impl Unsaved {
         !self.has_dropped_gone
     }
 
-    /// Takes the item of a group that is about to change.
+    /// Adds the item of a group that is about to change to the current snapshot.
     pub fn write_early(&mut self, item: &[u8]) {
         put_bytes(&mut self.present.early, item);
     }
@@ -115,7 +115,7 @@ impl Unsaved {
         };
     }
 
-    /// Forgets all changes: a snapshot has the state as it is.
+    /// Clears all recorded changes, because the state equals the last snapshot.
     pub fn set_saved(&mut self) {
         self.changed = Vec::new();
         (self.gone, self.has_dropped_gone) = (Vec::new(), false);
@@ -124,8 +124,8 @@ impl Unsaved {
         }
     }
 
-    /// Returns what comes next in the present snapshot; `None` if everything is written. A name
-    /// that is gone comes before a new group of this name.
+    /// Returns the next part of the current snapshot, or `None` if it is complete. A group's
+    /// removal precedes a new group with the same name.
     pub fn next(&mut self) -> Option<Next> {
         let present = &mut self.present;
         if !present.gone.is_empty() {
@@ -144,7 +144,7 @@ impl Unsaved {
         None
     }
 
-    /// The groups that are written next, once in `count` groups; otherwise none.
+    /// The next `count` groups to write, for prefetching. Empty except once every `count` groups.
     pub fn upcoming(&self, count: usize) -> impl Iterator<Item = GroupId> + Clone {
         let due = &self.present.due;
         let count = if due.len().is_multiple_of(count) {
@@ -155,7 +155,7 @@ impl Unsaved {
         due.iter().rev().take(count).copied()
     }
 
-    /// Reads the marks of groups into the cache; see [`super::groups`].
+    /// Prefetches the groups' marks into the CPU cache; see [`super::groups`].
     pub fn fetch(&self, ids: impl Iterator<Item = GroupId>) {
         for mark in ids.filter_map(|id| self.marks.get(id.index())) {
             std::hint::black_box(*mark);

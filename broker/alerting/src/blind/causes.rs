@@ -1,7 +1,7 @@
-//! The causes of a blind alert that only later records or results can disprove.
+//! The causes of a `RuleBlind` alert that persist until later records or results disprove them.
 //!
-//! A job forgets its recent records when it restarts, moves or is reset. The alert does not: it
-//! lists the causes in its `values`, and keeps each until its job reports evidence against it.
+//! A job loses its statistics on recent records when it restarts, moves or is reset. So the alert
+//! stores the causes in its `values`, and keeps each until its job reports evidence against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use streamgauge_jobs::status::{JobState, JobSummary};
 use crate::alert::Change;
 
 const MEMBER: &str = "causes";
-/// Further causes of a job are not kept. Those that are keep the alert firing.
+/// The maximum number of causes stored for each job. These suffice to keep the alert firing.
 const PER_JOB_MAX: usize = 8;
 
 /// The names of the causes, by job.
@@ -26,7 +26,8 @@ impl Causes {
         Causes(listed.unwrap_or_default())
     }
 
-    /// The causes that the jobs report, and those of the alert so far that they have not disproved.
+    /// The causes that the jobs report, plus those in the alert `before` that are not yet
+    /// disproved.
     pub fn open(before: Option<&Change>, chain: &[&JobSummary]) -> Causes {
         let mut earlier = before.map(Causes::of).unwrap_or_default().0;
         let by_job = chain.iter().filter_map(|job| {
@@ -40,21 +41,21 @@ impl Causes {
             (!causes.is_empty()).then(|| (job.topic.clone(), causes))
         });
         let mut open = BTreeMap::from_iter(by_job);
-        // The chain may be incomplete: a job's source has been deleted and may come back, or no
-        // broker reports the topics that it joins.
+        // Keep the causes of jobs missing from the chain, which may be incomplete: a job's source
+        // was deleted and may return, or no broker reports the topics that it joins.
         if chain.iter().any(|job| job.state != JobState::Running) {
             open.append(&mut earlier);
         }
         Causes(open)
     }
 
-    /// A job and one of its causes.
+    /// The first job and its first cause, if there is any.
     pub fn first(&self) -> Option<(&str, &str)> {
         let (job, causes) = self.0.first_key_value()?;
         Some((job, causes.first()?))
     }
 
-    /// True if `other` lacks one of these.
+    /// True if `self` has a cause that `other` lacks.
     pub fn exceed(&self, other: &Causes) -> bool {
         let mut jobs = self.0.iter();
         jobs.any(|(job, causes)| other.0.get(job).is_none_or(|it| !causes.is_subset(it)))
@@ -68,7 +69,7 @@ impl Causes {
 }
 
 fn has_disproved(job: &JobSummary, cause: &str) -> bool {
-    // A backlog may be older than the cause.
+    // Ignore a job that is catching up, since its backlog may predate the cause.
     let progress = job.progress.as_ref().filter(|it| !it.is_catching_up);
     let is_ruled_out = progress.is_some_and(|progress| {
         let mut possible = progress.possible_causes.iter();

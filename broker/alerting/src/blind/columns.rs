@@ -1,7 +1,8 @@
-//! Finds jobs that read a column which the job before them does not write.
+//! Finds jobs that read a column which their upstream job does not write.
 //!
-//! Jobs read results without a schema, so such a job keeps running and computes from NULL. Only the
-//! two declarations tell. They also tell which fields of the records a rule depends on.
+//! Jobs read results without a schema, so such a job keeps running and computes from NULL. Only
+//! comparing the two declarations reveals this. They also show which record fields a rule depends
+//! on.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,20 +17,20 @@ use streamgauge_logical_plan::declaration::{Declaration, StoredJob};
 use streamgauge_physical_plan::alert::Rules;
 use streamgauge_physical_plan::plan::Plan;
 
-/// By job. A rule may need any field of a job that is not listed.
+/// The fields that a rule needs, by job. For a job that is not listed, it may need any field.
 pub(crate) type NeededFields = BTreeMap<String, BTreeSet<String>>;
 
 /// The plans of some jobs, by topic.
 pub(crate) struct Plans(BTreeMap<String, Arc<Plan>>);
 
 impl Plans {
-    /// Takes topics with their declarations.
+    /// Collects the plans of the stored jobs, omitting jobs that have none.
     pub fn of(jobs: impl IntoIterator<Item = (String, StoredJob)>) -> Plans {
         let planned = |(topic, job): (String, StoredJob)| Some((topic, catalogue::plan(&job)?));
         Plans(jobs.into_iter().filter_map(planned).collect())
     }
 
-    /// The reasons of the jobs that lack a column.
+    /// For each job that reads a missing column: its topic, and a message that names the column.
     pub fn misfits(&self) -> BTreeMap<String, String> {
         let topics = self.0.keys();
         let misfits = topics.filter_map(|topic| Some((topic.clone(), self.misfit(topic)?)));
@@ -74,8 +75,8 @@ impl Plans {
         let plan = self.plan(topic)?;
         let mut inputs = plan.inputs().into_iter().zip(plan.decoders());
         inputs.find_map(|((source, time), decoder)| {
-            // A table is searched for a time field that it need not have, and the fields of
-            // forwarded records and of list elements are not declared.
+            // Skip inputs that cannot be checked: a table's time field is optional, and the fields
+            // of forwarded records and of list elements are not declared.
             let writer = self.plan(&source.topic)?;
             if time.is_none() || writer.writes_records() || !source.unnest.is_empty() {
                 return None;
@@ -100,7 +101,7 @@ fn missing_field(cause: &str) -> Option<&str> {
         .strip_suffix('`')
 }
 
-/// A job as one rule sees it: the fields that the rule does not need do not make it blind.
+/// A job's summary for one rule, without the missing-field causes that the rule does not depend on.
 pub(super) fn as_needed<'j>(
     job: &'j JobSummary,
     needed: Option<&NeededFields>,

@@ -13,15 +13,16 @@ use crate::alert::Change;
 
 const NAME: &str = "ResultsIncomplete";
 const EXPR: &str = "late_records > 0";
-/// With a declared bound, the alert fires at one late record in so many, and resolves at half that.
+/// For a job that declares a lateness bound, the alert fires at one late record in this many, and
+/// resolves below half that rate.
 const RECORDS_PER_LATE: u64 = 100;
 
-/// True if a change is of this alert, and not of a rule that has the same name.
+/// True for a change of `ResultsIncomplete`, but not of a user's rule with the same name.
 pub(super) fn is_its(change: &Change) -> bool {
     change.alert == NAME && change.expr == EXPR
 }
 
-/// The changes to write. `faults` are those of the topic's rules.
+/// The `ResultsIncomplete` changes to write. Rules that have one of `faults` are skipped.
 pub(super) fn decide(
     declaration: &Declaration,
     chain: &[&JobSummary],
@@ -33,7 +34,7 @@ pub(super) fn decide(
     for rule in declaration.rules.iter().filter(|_| declaration.blind_alert) {
         let title = rule_title(declaration, rule);
         let mut labels = super::labels(declaration, rule);
-        // Rules of one name may differ only in their severity.
+        // Label with the title, since rules with the same name may differ only in their severity.
         labels.extend([
             ("severity".to_owned(), "info".to_owned()),
             (RULE.to_owned(), title.clone()),

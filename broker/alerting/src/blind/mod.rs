@@ -1,10 +1,10 @@
 //! Decides when a rule raises the alert `RuleBlind`, and when that alert resolves.
 //!
-//! A rule is blind while a job that leads to it is not up to date ([`monitor`]), has missed input,
-//! lacks one of its [`columns`] or cannot use most of its records, and while the rule itself cannot
-//! be evaluated, or cannot see one of its groups. The alert resolves only once all these jobs are
-//! known to be well. A job that has just restarted, or whose broker does not answer, is known
-//! neither way, so nothing changes; see also [`causes`].
+//! A rule is blind while an upstream job is not up to date ([`monitor`]), has missed input, lacks
+//! one of its [`columns`] or cannot use most of its records, and while the rule itself cannot be
+//! evaluated, or has no value for one of its groups. The alert resolves only once all these jobs
+//! are known to be healthy. If a job has just restarted, or its broker does not respond, its health
+//! is unknown and the alert does not change; see also [`causes`].
 //!
 //! The alert is an ordinary record of the rule's alert topic:
 //!
@@ -40,8 +40,8 @@ use monitor::Pace;
 pub(crate) use monitor::{Monitor, chain};
 
 const NAME: &str = "RuleBlind";
-/// The `expr` of the alert tells the kind of its cause. The first stands for all causes that a
-/// job reports in its status.
+/// The alert's `expr` for each kind of cause. The first covers all causes that a job reports in its
+/// status.
 const EXPRS: [(Cause, &str); 6] = [
     (Cause::UnusableRecords, "lost_share > 0.5"),
     (Cause::MissedInput, "missed_records > 0"),
@@ -55,7 +55,7 @@ const IS_BLIND: &str = " is blind: ";
 const SEE: &str = ". See: streamgauge job describe ";
 /// The label, and the member of the key, with the name of the blind rule.
 pub const RULE: &str = "rule";
-/// A firing alert is written again after this time, as those of rules are.
+/// The interval at which a firing alert is written again, as for the alerts of rules.
 const REPEAT_AFTER_MS: i64 = 3_600_000;
 const REASON_BYTES_MAX: usize = 1_024;
 /// The `reason` of an alert that ends because its cause has passed.
@@ -65,7 +65,7 @@ const WITHDRAWN: &str = "the rule was changed or taken away, or blind_alert is o
 /// The jobs of the cluster, by their topics.
 pub type Jobs = BTreeMap<String, JobSummary>;
 
-/// Why a rule cannot be called healthy.
+/// The reason why a rule is blind, or is not known to be healthy.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Fault {
     /// The alert topic.
@@ -76,7 +76,8 @@ pub struct Fault {
     /// The job at fault.
     pub job: String,
     pub reason: String,
-    /// False while the fault may pass by itself, as a restart or a backfill does.
+    /// True if the rule is blind. False while the fault may be transient, like a restart or a
+    /// backfill.
     pub is_blind: bool,
     /// The alert as it would be written now.
     #[serde(skip)]
@@ -100,9 +101,9 @@ impl Fault {
 /// The outcome for the rules of one alert topic.
 #[derive(Debug, Default)]
 pub(crate) struct Assessment {
-    /// To be written to the topic.
+    /// The alert changes to write to the topic.
     pub changes: Vec<Change>,
-    /// Also of rules with `blind_alert: false`.
+    /// The faults of all rules, including those with `blind_alert: false`.
     pub faults: Vec<Fault>,
 }
 
@@ -111,7 +112,7 @@ struct Finding<'j> {
     job: &'j str,
     cause: Cause,
     reason: String,
-    /// The first one is the alert's value.
+    /// The alert's `values`. The first is also its `value`.
     values: Vec<(&'static str, Value)>,
 }
 
@@ -126,7 +127,7 @@ impl<'j> Finding<'j> {
     }
 }
 
-/// True if a change is of this alert, and not of a rule that has the same name.
+/// True for a change of `RuleBlind`, but not of a user's rule with the same name.
 pub fn is_blind_alert(change: &Change) -> bool {
     change.alert == NAME && cause_of(change).is_some()
 }
@@ -135,13 +136,13 @@ fn cause_of(change: &Change) -> Option<Cause> {
     EXPRS.iter().find(|it| it.1 == change.expr).map(|it| it.0)
 }
 
-/// True for the alerts that the notifier raises about a rule: this one, and `ResultsIncomplete`.
+/// True for the alerts that the notifier raises about a rule: `RuleBlind` and `ResultsIncomplete`.
 pub fn is_about_rule(change: &Change) -> bool {
     is_blind_alert(change) || incomplete::is_its(change)
 }
 
-/// The changes to write to the alert topic of `declaration`, as far as one look at the jobs tells.
-/// That leaves out the jobs' progress. `firing` has the topic's blind alerts that fire now.
+/// The changes to write to the alert topic of `declaration`, based on a single observation of the
+/// jobs, and so not on their progress over time. `firing` has the topic's firing blind alerts.
 pub fn decide(
     declaration: &Declaration,
     jobs: &Jobs,
@@ -178,7 +179,7 @@ pub(crate) fn assess(
         let seen = Vec::from_iter(chain.iter().map(|job| columns::as_needed(job, needed)));
         let chain = Vec::from_iter(seen.iter().map(|job| &**job));
         let open = Causes::open(before, &chain);
-        // The job nearest to the senders is the cause, since those after it wait for it.
+        // Blame the most upstream faulty job, since the jobs downstream wait for it.
         let of_jobs = chain.iter().rev().find_map(|job| find_in_job(monitor, job));
         if let Some(found) = of_jobs.or_else(|| find_in_rule(chain.first()?, &title)) {
             let mut change = fired(declaration, rule, &found, before, now_ms);
@@ -284,7 +285,7 @@ fn find_in_rule<'j>(own: &'j JobSummary, rule: &str) -> Option<Finding<'j>> {
     Some(Finding::new(source, Cause::NoValue, reason))
 }
 
-/// Appends groups, each of which is a JSON object.
+/// Appends the groups, each a JSON object, to `reason`, unless all of them are empty.
 fn with_groups(reason: String, groups: &[String]) -> String {
     match groups.iter().all(|it| it == "{}") {
         true => reason,
@@ -292,7 +293,7 @@ fn with_groups(reason: String, groups: &[String]) -> String {
     }
 }
 
-/// A job that is not known to be well, with the reason.
+/// The most upstream job that is not known to be healthy, with the reason.
 fn doubt<'j>(monitor: &Monitor, chain: &[&'j JobSummary]) -> Option<(&'j str, String)> {
     chain.iter().rev().find_map(|job| {
         let name = job.topic.as_str();
@@ -307,11 +308,12 @@ fn doubt<'j>(monitor: &Monitor, chain: &[&'j JobSummary]) -> Option<(&'j str, St
     })
 }
 
-/// A reset of a job takes its watermark back from the future, but not those of the jobs after it.
+/// Returns a message if a job's watermark is too far ahead of its source job's. That happens when a
+/// reset moves the source's watermark back from the future, since downstream jobs keep theirs.
 fn ahead_of_source(job: &JobSummary, chain: &[&JobSummary]) -> Option<String> {
     let ahead_ms = |job: &JobSummary| job.watermark_delay_ms.unwrap_or(0).saturating_neg().max(0);
     let source = chain.iter().find(|it| it.topic == job.source_topic)?;
-    // An early result has the end of its window as its time.
+    // Allow for the source's expected delay: an early result has its window's end as its time.
     let explained_ms = source.progress.as_ref()?.expected_delay_ms;
     let excess_ms = ahead_ms(job).saturating_sub(ahead_ms(source));
     (excess_ms > explained_ms).then(|| {
@@ -320,8 +322,8 @@ fn ahead_of_source(job: &JobSummary, chain: &[&JobSummary]) -> Option<String> {
     })
 }
 
-/// True if there is evidence against the cause of an alert. A job that has restarted has forgotten
-/// its recent records, which is none.
+/// True if there is evidence against the cause of an alert. A restart, which clears a job's
+/// statistics on recent records, is not evidence.
 fn has_recovered(monitor: &Monitor, chain: &[&JobSummary], before: &Change) -> bool {
     let Some(own) = chain.first() else {
         return false;
@@ -344,7 +346,7 @@ fn is_news(before: &Change, now: &Change) -> bool {
         || (&before.source, &before.expr, &before.notify) != (&now.source, &now.expr, &now.notify)
 }
 
-/// The rule's own labels route the alert as they route the rule's.
+/// The blind alert's labels. They include the rule's own, so that it is routed like the rule.
 fn labels(declaration: &Declaration, rule: &Rule) -> BTreeMap<String, String> {
     let own = rule.labels.iter();
     let own = own.map(|(name, value)| (name.clone(), bounds::label(&value.text)));

@@ -1,9 +1,8 @@
 //! Decides which jobs are up to date, from the progress that they report.
 //!
-//! A job is [behind](Cause::Behind) if it has not been seen to advance for too long, or if its
-//! delay exceeds by as much what its own windows and those before it explain. Having nothing to do
-//! counts as advancing. The job's state only supplies the reason, so a cause that nobody has
-//! foreseen is found like any other.
+//! A job is [behind](Cause::Behind) if it has not advanced for too long, or if its delay exceeds by
+//! that long the delay that its own and upstream windows explain. An idle job counts as advancing.
+//! The job's state only supplies the reason text, so unforeseen causes are detected too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,17 +13,19 @@ use streamgauge_jobs::status::{JobState, JobSummary};
 
 use super::Jobs;
 
-/// A job is up to date within this margin. In between, an alert neither fires nor resolves.
+/// A job is up to date within this margin. Between it and the threshold for being behind, an alert
+/// neither fires nor resolves.
 const CURRENT_MS: i64 = 15_000;
 /// A job is steady once it has been up to date for this long. That exceeds [`CURRENT_MS`],
 /// so a single step forward does not suffice.
 const STEADY_MS: i64 = 16_000;
-/// No job is behind until it has been observed for this long: its broker may have just woken up.
+/// The minimum time for which a job is observed before it counts as behind, since its broker may
+/// have just resumed.
 const OBSERVED_MS_MIN: i64 = 10_000;
-/// After a longer gap between observations, the fault may be this broker's, and it starts anew.
+/// After a longer gap between observations, the monitor resets, as this broker may be at fault.
 const GAP_MS_MAX: i64 = 20_000;
 
-/// Whether a job is up to date. The texts say why not, and name the job.
+/// Whether a job is up to date. The strings give the reason why it is not, and name the job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Pace {
     Current { is_steady: bool },
@@ -32,14 +33,15 @@ pub(super) enum Pace {
     Behind(String),
 }
 
-/// See the top of this file. It has no I/O, and instants are by a steady clock.
+/// Tracks which jobs are up to date. It does no I/O, and its times are from a monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct Monitor {
     jobs: BTreeMap<String, (Observed, Pace)>,
     observed_at_ms: i64,
     /// The jobs that read a column which their source lacks, each with the reason.
     pub misfits: BTreeMap<String, String>,
-    /// By alert topic and rule title, while a job of its chain lacks a field.
+    /// The fields that each rule needs, by alert topic and rule title. Set only while a job in the
+    /// rule's chain lacks a field.
     pub needed_fields: BTreeMap<(String, String), super::columns::NeededFields>,
 }
 
@@ -48,7 +50,7 @@ struct Observed {
     since_ms: i64,
     advanced_at_ms: i64,
     current_since_ms: Option<i64>,
-    /// The job's delay when a job before it was last catching up, until it has made that up.
+    /// The job's delay when an upstream job was last catching up. Cleared once it is made up.
     inherited_delay_ms: Option<i64>,
 }
 
@@ -135,7 +137,7 @@ fn progress(job: &JobSummary) -> Option<&Progress> {
     job.progress.as_ref()
 }
 
-/// `None` if the report says nothing about it.
+/// How long the job has had work and done none. `None` if its status does not report that.
 fn stalled_ms(job: &JobSummary) -> Option<i64> {
     progress(job)?.stalled_ms
 }
@@ -147,7 +149,7 @@ fn delays_ms(job: &JobSummary, chain: &[&JobSummary]) -> (i64, i64) {
         true => own.delay_ms,
         false => own.delay_ms.max(own.result_delay_ms),
     });
-    // A job does not report its windows before it reads.
+    // Accept any delay unless all upstream jobs are reading: only then do they report windows.
     let is_told = |job: &&JobSummary| progress(job).is_some_and(|it| it.stalled_ms.is_some());
     let expected_ms = match chain.iter().skip(1).all(is_told) {
         true => (all().map(|it| it.expected_delay_ms)).fold(0, i64::saturating_add),
@@ -156,14 +158,14 @@ fn delays_ms(job: &JobSummary, chain: &[&JobSummary]) -> (i64, i64) {
     (delay_ms, expected_ms)
 }
 
-/// The job of a topic, then those whose results it reads, and so on.
+/// The job of `topic`, followed by all its upstream jobs in breadth-first order.
 pub(crate) fn chain<'j>(topic: &str, jobs: &'j Jobs) -> Vec<&'j JobSummary> {
     let mut chain = Vec::from_iter(jobs.get(topic));
     let mut next = 0;
     while let Some(job) = chain.get(next).copied() {
         let sources = std::iter::once(&job.source_topic).chain(&job.joined_topics);
         for source in sources.filter_map(|source| jobs.get(source)) {
-            // Jobs may read each other's results in a circle.
+            // Skip jobs already listed, since jobs may read each other's results in a cycle.
             if chain.iter().all(|known| known.topic != source.topic) {
                 chain.push(source);
             }

@@ -1,4 +1,4 @@
-//! What is wrong with a cluster at one moment, and what cannot be told.
+//! Determines which problems a cluster has at one moment, and which checks are inconclusive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,28 +11,29 @@ use super::{Key, Kind, Machine};
 use crate::alert::Time;
 use crate::alert::bounds::truncated;
 
-/// The share of a limit from which on a job is near it, and the share below which it no longer is.
+/// `JobNearLimit` fires from the first percentage of a limit, and resolves below the second.
 const LIMIT_PERCENT: u128 = 80;
 const LIMIT_RECOVERED_PERCENT: u128 = 75;
-/// A disk's alert resolves so many points below its threshold.
+/// A disk alert resolves this many percentage points below its threshold.
 const DISK_HYSTERESIS_PERCENT: u64 = 2;
-/// A broker that runs may take so many times the delay to catch up, as after a restart.
+/// A running broker's replicas get this multiple of the alert delay to catch up, as after a
+/// restart.
 const CATCH_UP_DELAYS: i64 = 5;
 const PARTITIONS_NAMED: usize = 3;
 const SUMMARY_BYTES_MAX: usize = 1_024;
 const DAY_MS: i64 = 86_400_000;
 
-/// The cluster as one broker sees it.
+/// The state of the cluster as observed by one broker.
 #[derive(Debug, Default)]
 pub struct Observation {
     pub observer: i32,
     pub brokers: BTreeMap<i32, Broker>,
-    /// `None` if the observer reaches no majority: it may be the one that is cut off.
+    /// `None` if the observer cannot reach a majority, since it may itself be cut off.
     pub workload: Option<Workload>,
     pub is_notifier_down: bool,
     /// The receivers whose latest delivery has failed; `None` unless the observer is the notifier.
     pub failing_receivers: Option<Vec<FailingReceiver>>,
-    /// `None` unless the observer is the notifier.
+    /// The alerts that the notifier has no room for. `None` unless the observer is the notifier.
     pub left_out: Option<LeftOut>,
     pub clock_errors: BTreeMap<i32, ClockError>,
 }
@@ -41,37 +42,37 @@ pub struct Observation {
 pub struct FailingReceiver {
     pub name: String,
     pub error: String,
-    /// False if nothing is left to send, so that no attempt shows whether the failure lasts.
+    /// False if nothing is left to send, so no retry will show whether the failure persists.
     pub is_retried: bool,
 }
 
-/// The alerts that go on without room.
+/// The active alerts that the notifier has left out because it has reached its limits.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct LeftOut {
     pub count: usize,
     /// Whether there may be more than were counted.
     pub is_partial: bool,
-    /// The name that most of them have, and how many.
+    /// The most frequent name among these alerts, and its count.
     pub most: (String, usize),
-    /// Whether new alerts depend on the reserve.
+    /// Whether the shared capacity is used up, so that new alerts depend on the reserve.
     pub is_crowded: bool,
 }
 
 #[derive(Debug)]
 pub enum Broker {
     Down,
-    /// `None` until the broker has measured its machine.
+    /// A running broker with its machine's readings, or `None` until it has taken them.
     Up(Option<Machine>),
 }
 
 #[derive(Debug, Default)]
 pub struct Workload {
-    /// Partitions without a leader, by the first broker that should have them and does not.
+    /// Partitions without a leader, by the broker of their first offline (or else first) replica.
     pub offline: BTreeMap<i32, Partitions>,
     /// Replicas that are out of sync, by their broker.
     pub out_of_sync: BTreeMap<i32, Partitions>,
     pub jobs: Vec<JobSummary>,
-    /// The jobs that a broker has paused, and not a person.
+    /// The jobs that a broker has paused automatically, as opposed to a user.
     pub paused_by_brokers: BTreeSet<String>,
 }
 
@@ -101,15 +102,15 @@ impl Partitions {
 #[derive(Debug)]
 pub(super) struct Finding {
     pub summary: String,
-    /// How long it must last before the alert fires.
+    /// How long the problem must last before the alert fires.
     pub delay_ms: i64,
 }
 
-/// Whatever is neither wrong nor undecided is fine.
+/// The result of checking an observation. An alert that is in neither collection is healthy.
 #[derive(Debug)]
 pub struct Findings {
     pub(super) wrong: BTreeMap<Key, Finding>,
-    /// Alerts that stay as they are, by kind and subject; `None` stands for all subjects.
+    /// The alerts that keep their current state, by kind and subject. `None` means all subjects.
     undecided: BTreeSet<(Kind, Option<String>)>,
     /// The setting `streamgauge.alert.delay.ms`.
     pub(super) delay_ms: i64,
@@ -207,7 +208,8 @@ impl Findings {
         }
     }
 
-    /// The alert waits a little, since clocks that are set together are not set at the same moment.
+    /// Reports clock skew, after a short delay, since clocks that are set together never change at
+    /// exactly the same moment.
     fn check_clock(&mut self, id: i32, error: ClockError) {
         let size = rough_duration(error.ahead_ms.unsigned_abs());
         let side = if error.ahead_ms > 0 {
@@ -226,7 +228,7 @@ impl Findings {
     }
 
     fn check_admission(&mut self, left_out: Option<&LeftOut>) {
-        // A new leader does not know which alerts its predecessor has left out.
+        // Stay undecided while crowded: a new leader cannot tell what its predecessor has left out.
         let Some(left_out) = left_out.filter(|it| it.count > 0 || !it.is_crowded) else {
             return self.leave_undecided(Kind::AlertsLeftOut, ALERT_STATE_TOPIC);
         };
@@ -243,7 +245,8 @@ impl Findings {
         }
     }
 
-    /// The summary has only the HTTP status of the error, whose text may quote a URL or a secret.
+    /// Reports a failing receiver. The summary includes only the error's HTTP status, since its
+    /// text may quote a URL or a secret.
     fn check_receiver(&mut self, receiver: &FailingReceiver) {
         let name = &receiver.name;
         if !receiver.is_retried {
@@ -262,7 +265,7 @@ impl Findings {
         );
     }
 
-    /// A broker reports only what is lost or has lasted, so the alert does not wait.
+    /// Reports dead letter failures without delay: a broker lists only losses and lasting failures.
     fn check_dead_letters(&mut self, id: i32, machine: &Machine) {
         for (group, failure) in &machine.dead_letter_failures {
             let summary = format!(
@@ -275,7 +278,7 @@ impl Findings {
         }
     }
 
-    /// A restart does not fill a disk, so the alert need not wait for as long as one takes.
+    /// Reports a nearly full disk. The delay is shorter, since it need not outlast a restart.
     fn check_disk(&mut self, id: i32, machine: &Machine) {
         let percent_max = machine.disk_percent_max;
         match machine.disk.map(|disk| disk.percent()) {
@@ -293,7 +296,7 @@ impl Findings {
         }
     }
 
-    /// Each store has one alert, about its certificate that expires first.
+    /// Reports expiring certificates: one alert for each store, about the one that expires first.
     fn check_certificates(&mut self, id: i32, machine: &Machine, now_ms: i64) {
         let warning_ms = machine.certificate_days_min.saturating_mul(DAY_MS);
         for certificate in &machine.certificates {
@@ -315,8 +318,8 @@ impl Findings {
         }
     }
 
-    /// Partitions are counted by broker. One count for the cluster would stay above zero throughout
-    /// a rolling restart.
+    /// Checks partitions and jobs. Partitions are counted by broker, since a cluster-wide count
+    /// would stay above zero throughout a rolling restart.
     fn check_workload(&mut self, seen: &Observation, workload: &Workload) {
         for (id, partitions) in &workload.offline {
             let names = partitions.text();
@@ -372,7 +375,8 @@ impl Findings {
                      streamgauge job describe {name}",
                     usage.limit
                 );
-                // The state of a window peaks only for a moment, and the peak stops the job.
+                // Fire without delay: a window's state peaks only briefly, but the peak stops the
+                // job.
                 self.add(Key::new(Kind::JobNearLimit, name), 0, &summary);
             }
             LIMIT_RECOVERED_PERCENT.. => self.leave_undecided(Kind::JobNearLimit, name),
@@ -381,7 +385,7 @@ impl Findings {
     }
 }
 
-/// Rounded to a unit of which there are at least two.
+/// Formats a duration, rounded to the largest unit of which it has at least two, or to seconds.
 fn rough_duration(time_ms: u64) -> String {
     let units = [
         (DAY_MS.unsigned_abs(), "days"),

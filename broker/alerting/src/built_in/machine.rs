@@ -1,5 +1,5 @@
-//! What only a broker itself can know: its disk, its certificates, the remote store, and its dead
-//! letters.
+//! The health data that only a broker itself can collect: its disk, its certificates, the remote
+//! store, and its dead letters.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +9,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Machine {
-    /// That of the data directory; `None` if it cannot be read.
+    /// The usage of the data directory's disk. `None` if it cannot be read.
     pub disk: Option<DiskUsage>,
-    /// Those of each store in the order of their expiry.
+    /// The certificates of all stores. Those of each store are sorted by expiry.
     pub certificates: Vec<Certificate>,
-    /// What fails between this broker and the store of tiered topics.
+    /// Describes this broker's failure to access the remote store of tiered topics, if any.
     pub(crate) remote_failure: Option<String>,
     /// Describes the last save point, if it is overdue.
     pub(crate) overdue_save_point: Option<String>,
-    /// What has lately happened to the dead letters of each share group that has a failure.
+    /// A description of the recent dead letter failure of each share group that has one.
     pub(crate) dead_letter_failures: BTreeMap<String, String>,
     pub(crate) disk_percent_max: u64,
     pub(crate) certificate_days_min: i64,
 }
 
-/// Blocks that are reserved for root count as neither used nor available.
+/// The usage of a disk. Blocks that are reserved for root count as neither used nor available.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct DiskUsage {
     pub used_bytes: u64,
@@ -35,7 +35,7 @@ impl DiskUsage {
         self.used_bytes.saturating_add(self.available_bytes)
     }
 
-    /// Rounded up, as by `df`.
+    /// The percentage in use, rounded up as by `df`.
     pub(crate) fn percent(self) -> u64 {
         let size = u128::from(self.size_bytes().max(1));
         u64::try_from((u128::from(self.used_bytes) * 100).div_ceil(size)).unwrap_or(100)

@@ -4,8 +4,9 @@
 //! Observation -> findings -> timers -> changes of alerts
 //! ```
 //!
-//! [`findings`] says what is wrong at one moment, and [`timers`] when that has lasted long enough
-//! to fire or been over long enough to resolve. Neither has I/O or a clock; `monitor` runs them.
+//! [`findings`] determines the problems at one moment. [`timers`] decides when a problem has lasted
+//! long enough to fire, or has been absent long enough to resolve. Neither has I/O or a clock;
+//! `monitor` runs them.
 //!
 //! These alerts have no topic, because a topic is one more thing that can be down. Their changes go
 //! straight into the notifier's state, which a new leader takes over.
@@ -25,7 +26,7 @@ use uuid::Uuid;
 
 use crate::alert::Change;
 
-/// Takes the place of the alert topic's name. No topic can have it.
+/// The placeholder for the alert topic's name in built-in alerts. It is not a valid topic name.
 pub const TOPIC: &str = "(built-in)";
 pub(crate) const TOPIC_ID: Uuid = Uuid::nil();
 
@@ -98,7 +99,7 @@ impl Key {
         Key { kind, group }
     }
 
-    /// `None` for an alert of a later release.
+    /// The key of a change's alert. `None` for an unknown kind of alert, from a later release.
     fn of(change: &Change) -> Option<Key> {
         Some(Key {
             kind: Kind::named(&change.alert)?,

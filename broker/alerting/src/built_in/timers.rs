@@ -1,9 +1,9 @@
 //! Decides when findings fire and when their alerts resolve.
 //!
-//! A timer runs up while its finding holds and runs down while it does not, so a broker or a job
-//! that fails most of the time fires although it is back now and then. Timers are not stored. Which
-//! alerts fire comes from the notifier's state, so a new leader repeats none, and resolves one only
-//! after it has seen for itself that the finding stays away.
+//! A timer counts up while its finding holds and down while it does not, so a broker or a job that
+//! fails most of the time fires even if it recovers briefly. Timers are not persisted. The set of
+//! firing alerts comes from the notifier's state, so a new leader repeats none, and resolves one
+//! only after it has itself observed that the finding stays absent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,13 +21,13 @@ pub struct Timers(BTreeMap<Key, Timer>);
 struct Timer {
     wrong_ms: i64,
     was_wrong: bool,
-    /// For how long all has been fine without a break.
+    /// How long the finding has been continuously absent.
     fine_ms: Option<i64>,
 }
 
 impl Timers {
-    /// Returns the changes that the `firing` alerts need. A change that is not stored is returned
-    /// again by the next step. `elapsed_ms` has passed on a steady clock since the last one.
+    /// Advances the timers by `elapsed_ms` on a monotonic clock, and returns the changes to the
+    /// `firing` alerts. A change that is not stored is returned again by the next step.
     pub fn step(
         &mut self,
         findings: &Findings,
@@ -35,7 +35,7 @@ impl Timers {
         elapsed_ms: i64,
         now_ms: i64,
     ) -> Vec<Change> {
-        // Nothing is known about a long gap, such as when this process was frozen.
+        // Cap the step: nothing was observed during a long gap, such as a freeze of this process.
         let elapsed_ms = elapsed_ms.clamp(0, findings.delay_ms / 4);
         let firing = firing.iter().filter_map(|it| Some((Key::of(it)?, &**it)));
         let firing: BTreeMap<Key, &Change> = firing.collect();
@@ -75,10 +75,10 @@ impl Timers {
     }
 }
 
-/// For how long a finding must stay away before its alert resolves.
+/// How long a finding must be absent before its alert resolves.
 fn recovery_ms(kind: Kind, delay_ms: i64) -> i64 {
     match kind {
-        // The state of a job shrinks at the end of each window, and grows again.
+        // Wait longer, since a job's state shrinks at the end of each window and then grows again.
         Kind::JobNearLimit => 2 * delay_ms,
         _ => delay_ms / 2,
     }
@@ -93,7 +93,7 @@ fn fire(key: &Key, summary: String, since_ms: i64, now_ms: i64) -> Change {
     }
 }
 
-/// Keeps the figures of a firing alert current. That notifies nobody.
+/// A change that updates a firing alert's summary, if it differs. It triggers no notification.
 fn with_summary(before: &Change, summary: String) -> Option<Change> {
     (before.summary() != summary).then(|| Change {
         annotations: [("summary".to_owned(), summary)].into(),

@@ -1,16 +1,16 @@
 //! Runs the [built-in alerts](crate::built_in), on every broker.
 //!
-//! In each round, a broker asks the others for their health. The notifier's leader then evaluates
-//! the alerts and commits their changes. It shares the resulting state in its answers.
+//! In each round, a broker polls the others for their health. The notifier's leader then evaluates
+//! the alerts and commits their changes. It includes the resulting state in its health responses.
 //!
-//! These alerts must get through when the notifier is what has failed: its only replica or its
+//! These alerts must be delivered even if the notifier itself has failed: its only replica or its
 //! majority is down, or its disk is full. So while no notifier works, the broker with the lowest id
-//! evaluates. If that lasts until `NotifierDown` fires, it starts a [`Standby`] from the shared
-//! state, and later hands the standby's state back. No election stands behind that: the two sides
-//! of a split cluster both notify, which is better than neither.
+//! evaluates them. If that lasts until `NotifierDown` fires, it starts a [`Standby`] from the
+//! shared state, and later hands the standby's state back. There is no election, so both sides of a
+//! network partition notify, which is better than neither.
 //!
-//! A cluster without the notifier's topic is evaluated in the same way, and gets the topic with its
-//! first alert.
+//! If the notifier's topic does not exist, the alerts are evaluated in the same way, and the first
+//! alert creates the topic.
 
 mod observe;
 mod peers;
@@ -43,12 +43,12 @@ use crate::{Notifier, PARTITION};
 
 const ROUNDS_PER_DELAY: i64 = 12;
 const ROUND_MS_MAX: i64 = 5_000;
-/// A notifier that works again waits so long for a standby's state, so as not to repeat its alerts.
+/// The rounds for which a recovered notifier waits for a standby's state, to avoid duplicates.
 const HAND_BACK_ROUNDS: u64 = 6;
 /// How long a commit may take before the notifier counts as down for this round.
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// What the monitor shares with the requests of clients and of other brokers.
+/// Monitor state that the handlers of client and peer requests also access.
 #[derive(Default)]
 pub(crate) struct Shared {
     machine: Option<Machine>,
@@ -60,8 +60,8 @@ pub(crate) struct Shared {
 }
 
 impl Notifier {
-    /// Raises the built-in alerts; never returns. `state_topic` is the notifier's topic, which is
-    /// created when an alert needs it.
+    /// Evaluates the built-in alerts periodically; never returns. `state_topic` is the notifier's
+    /// topic, which is created when an alert needs it.
     pub async fn monitor(&self, node: &Arc<Node>, jobs: &StatusRegistry, state_topic: NewTopic) {
         let mut monitor = Monitor {
             notifier: self,
@@ -82,7 +82,7 @@ impl Notifier {
         }
     }
 
-    /// Keeps reading this broker's disk, and the certificates of these listeners; never returns.
+    /// Periodically samples this broker's disk and its listeners' certificates; never returns.
     pub async fn monitor_machine(&self, node: &Node, listeners: &[(String, Acceptor)]) {
         loop {
             let machine = observe::machine(node, listeners).await;
@@ -101,7 +101,7 @@ impl Notifier {
         self.shared().standby_broker
     }
 
-    /// Answers the monitor of another broker.
+    /// Handles a request from another broker's monitor.
     pub async fn serve_monitor(&self, peer_request: &[u8]) -> Bytes {
         let answer = match serde_json::from_slice(peer_request) {
             Ok(PeerRequest::Health) => serde_json::to_vec(&self.own_health()),
@@ -129,7 +129,7 @@ impl Notifier {
         self.commit(request).await.is_some()
     }
 
-    /// Asks the notifier itself, and never the standby.
+    /// Sends a request to the notifier, never the standby. Returns `None` on error or timeout.
     async fn commit(&self, request: Request) -> Option<Reply> {
         let asking = self.coordinators.ask(PARTITION, request);
         timeout(COMMIT_TIME_MAX, asking).await.ok()?.ok()
@@ -152,13 +152,13 @@ struct Monitor<'a> {
     state_topic: NewTopic,
     delay_ms: i64,
     last_round_ms: i64,
-    /// `None` unless this broker leads the notifier.
+    /// The alert timers while this broker leads the notifier, and `None` otherwise.
     as_leader: Option<Timers>,
-    /// For how many rounds in a row this broker has led a notifier that works.
+    /// The number of consecutive rounds in which this broker has led a working notifier.
     rounds_led: u64,
-    /// They run from the moment at which no notifier works, before there is a standby.
+    /// The standby's alert timers. They start when the notifier fails, before a standby exists.
     as_standby: Timers,
-    /// The state that a working notifier has shared last.
+    /// The state most recently received from a working notifier.
     copy: Records,
     /// Whether the last round found the notifier down, or could not create it.
     was_down: bool,
@@ -198,7 +198,8 @@ impl Monitor<'_> {
         }
     }
 
-    /// Returns the state to share, or `None` if the notifier cannot commit.
+    /// Runs one round as the notifier's leader. Returns the state to share with other brokers, or
+    /// `None` if the notifier cannot commit.
     async fn lead(&mut self, brokers: &BTreeMap<i32, Peer>, elapsed_ms: i64) -> Option<Records> {
         self.as_leader
             .get_or_insert_with(|| self.as_standby.clone());
@@ -217,8 +218,8 @@ impl Monitor<'_> {
         if self.rounds_led < HAND_BACK_ROUNDS && brokers.values().any(is_standby) {
             changes.clear();
         }
-        // While an alert has to be sent, each round proves that the log takes writes. Otherwise the
-        // partition may stay quiescent.
+        // While there are alerts to send, commit in every round to verify that the log accepts
+        // writes. Otherwise skip the commit, so that the partition can stay quiescent.
         let has_alerts = matches!(records.first(), Some(Record::Alert(..)));
         if self.rounds_led > 0 && changes.is_empty() && !has_alerts {
             return Some(Records::encode(&records));
@@ -237,7 +238,7 @@ impl Monitor<'_> {
             Peer::Up(health) => Some((!health.is_standby, *id)),
             Peer::Down => None,
         });
-        // A standby stays when a broker with a lower id returns.
+        // Prefer a broker that already runs a standby over one with a lower id.
         let (is_idle, chosen) = candidates.min().unwrap_or((true, id));
         self.was_down |= has_topic;
         if chosen != id && standby.is_none() {
@@ -261,7 +262,7 @@ impl Monitor<'_> {
         if is_needed && standby.is_none() {
             logging::warn!("the notifier is down, so this broker sends the built-in alerts");
             let records = self.copy.decode();
-            // The alerts that fired before keep their start.
+            // Evaluate again with the copied state, so that firing alerts keep their start time.
             firing = self::firing(&records);
             changes = (self.as_standby).step(&findings, &firing, 0, clock::now_ms());
             standby = Some(Standby::start(self.notifier.receivers_changes(), records));
@@ -275,7 +276,8 @@ impl Monitor<'_> {
         shared.standby = standby;
     }
 
-    /// Ends the standby, once the notifier has its state. Returns false if it goes on.
+    /// Transfers the standby's state to the notifier, then stops the standby. Returns false if the
+    /// transfer fails and the standby keeps running.
     async fn hand_back(&mut self, leader: i32) -> bool {
         let standby = self.notifier.shared().standby.clone();
         if let Some(standby) = standby {
@@ -295,7 +297,7 @@ impl Monitor<'_> {
         true
     }
 
-    /// `None` if the notifier does not answer.
+    /// Returns the receivers whose deliveries fail, or `None` if the notifier does not respond.
     async fn failing_receivers(&self) -> Option<Vec<FailingReceiver>> {
         let Reply::Receivers(receivers) = self.notifier.commit(Request::Receivers).await? else {
             return None;
@@ -311,7 +313,7 @@ impl Monitor<'_> {
         Some(failing.collect())
     }
 
-    /// `None` if the notifier does not answer.
+    /// Returns the alerts dropped at the notifier's limits, or `None` if it does not respond.
     async fn left_out(&self) -> Option<LeftOut> {
         let (request, left_out) = Request::call(|state: &mut State, now_ms| {
             state.admission.keep_left_out(now_ms, |_| true);
@@ -344,7 +346,8 @@ impl Monitor<'_> {
         Findings::of(&seen, self.delay_ms, clock::now_ms())
     }
 
-    /// Prefers this broker as the leader, because its timers have run, and then those that are up.
+    /// Creates the notifier's topic, and returns whether it exists. Prefers this broker as leader,
+    /// because its alert timers are already running, and then other live brokers.
     async fn create_topic(&self) -> bool {
         let node = self.node;
         let placement = node.controller.read(|image| node.placement(image));
@@ -358,7 +361,7 @@ impl Monitor<'_> {
             assignments: vec![(PARTITION, replicas)],
             ..self.state_topic.clone()
         };
-        // The controller waits for the topic's leader for as long as a commit may take.
+        // Allow extra time, as the controller itself waits up to one commit time for the leader.
         match timeout(2 * COMMIT_TIME_MAX, node.command(Command::CreateTopic(new))).await {
             Ok(Ok(_)) => true,
             Ok(Err(refusal)) => refusal.code == ErrorCode::TopicAlreadyExists,
@@ -366,8 +369,8 @@ impl Monitor<'_> {
         }
     }
 
-    /// Writes stored changes to the log and the history. A new leader's history begins with the
-    /// alerts that were `firing`.
+    /// Logs committed changes and adds them to the history. The alerts in `firing` are added first,
+    /// so that a new leader's history includes them.
     fn publish(&self, firing: &[Arc<Change>], changes: Vec<Change>) {
         let history = self.notifier.history.load();
         let mut history = history.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! Reads what the built-in alerts are about: this machine, the partitions and the jobs.
+//! Collects the inputs of the built-in alerts: the state of this machine, partitions and jobs.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ fn disk_usage(directory: &Path) -> Option<DiskUsage> {
     })
 }
 
-/// `None` if this broker reaches no majority.
+/// Collects the state of jobs and partitions. Returns `None` if this broker reaches no majority.
 pub async fn workload(node: &Arc<Node>, jobs: &StatusRegistry) -> Option<Workload> {
     if !node.reaches_majority() {
         return None;
@@ -66,7 +66,7 @@ pub async fn workload(node: &Arc<Node>, jobs: &StatusRegistry) -> Option<Workloa
         }
         for (index, _) in (0..).zip(&topic.partitions) {
             add_partition(node, &topic, index, &mut workload);
-            // A large cluster must not hold up the requests on this thread.
+            // Yield, so that scanning a large cluster does not delay requests on this thread.
             tokio::task::coop::consume_budget().await;
         }
     }

@@ -1,4 +1,4 @@
-//! What the monitors of the brokers ask each other, as JSON in `ClusterRequest::Health`.
+//! Requests between the brokers' monitors, sent as JSON in `ClusterRequest::Health`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,32 +14,32 @@ use streamgauge_coordinators::coordinator::machine::LogRecord;
 use crate::built_in::Machine;
 use crate::records::Record;
 
-/// How long another broker may take to answer.
+/// The timeout for a request to another broker.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The most bytes of the notifier's records in one message. The last ones are left out, so a
+/// The maximum size of the notifier's records in one message. Records beyond it are omitted, so a
 /// standby may repeat a notification or miss a silence.
 const RECORDS_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PeerRequest {
-    /// The answer is a [`Health`].
+    /// Requests the broker's [`Health`].
     Health,
-    /// From a standby to the notifier. The answer is whether the records are committed.
+    /// Transfers a standby's state to the notifier. The response is whether it was committed.
     Adopt(Records),
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Health {
-    /// `None` before the first reading.
+    /// The broker's latest machine sample, or `None` before the first one.
     pub machine: Option<Machine>,
-    /// From the leader of the notifier while it can commit: the state for a standby.
+    /// The state from which to start a standby. Set only by a notifier leader that can commit.
     pub notifier: Option<Records>,
     pub is_standby: bool,
 }
 
-/// Keys and values as in the notifier's log.
+/// Key-value pairs, encoded as in the notifier's log.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Records(Vec<(String, String)>);
 
@@ -64,12 +64,12 @@ impl Records {
 }
 
 pub enum Peer {
-    /// It is not connected, or does not answer.
+    /// The broker is disconnected or does not respond.
     Down,
     Up(Health),
 }
 
-/// Asks all other brokers, including the voters that have never registered.
+/// Requests the health of all other brokers, including voters that have never registered.
 pub async fn poll(node: &Node) -> BTreeMap<i32, Peer> {
     let mut others = node.controller.read(|image| image.broker_ids());
     others.extend(node.voters());

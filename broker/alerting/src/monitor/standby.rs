@@ -11,7 +11,7 @@ use crate::machine::{Effect, NotifierMachine, Reply, Request};
 use crate::receivers::Receivers;
 use crate::records::Record;
 
-/// It has no timer: a notification that is due is sent at the next request.
+/// An in-memory notifier. It has no timer, so due notifications are sent on the next request.
 pub struct Standby {
     machine: Mutex<NotifierMachine>,
     receivers: Mutex<watch::Receiver<Arc<Receivers>>>,
@@ -19,7 +19,7 @@ pub struct Standby {
 }
 
 impl Standby {
-    /// Goes on from the last `records` that the notifier has shared.
+    /// Starts a standby from the `records` that the notifier last shared.
     pub fn start(receivers: watch::Receiver<Arc<Receivers>>, records: Vec<Record>) -> Arc<Standby> {
         let now_ms = clock::now_ms();
         let mut machine = NotifierMachine::new(receivers.clone(), now_ms);

@@ -1,4 +1,4 @@
-//! Reads the text of the receivers' file, and the receivers of its native form.
+//! Parses the receivers file, including receivers in the native (non-Alertmanager) format.
 //!
 //! ```yaml
 //! route: { receiver: ops }
@@ -36,16 +36,16 @@ use crate::template::{self, Templates};
 pub(super) const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 pub(super) const RECEIVERS_MAX: usize = 1_000;
 const HEARTBEAT_MS_MIN: i64 = 1_000;
-/// The port on which mail servers take messages of their users.
+/// The default SMTP port for mail submission.
 const SUBMISSION_PORT: u16 = 587;
-/// The port on which TLS begins at once.
+/// The SMTP port that uses implicit TLS instead of STARTTLS.
 pub(super) const IMPLICIT_TLS_PORT: u16 = 465;
 
-/// Reads a file that another setting names.
+/// A function that reads the file named by a `_file` setting.
 trait ReadSecret: FnMut(&str) -> Result<String, String> {}
 impl<F: FnMut(&str) -> Result<String, String>> ReadSecret for F {}
 
-/// `file` names the text in the errors. `Err` has at least one.
+/// Parses the receivers file, or returns at least one error. `file` is its name in messages.
 pub(super) fn parse(
     file: &str,
     text: &str,
@@ -68,7 +68,7 @@ pub(super) fn parse(
     }
 }
 
-/// Notes the errors after which it can read on, and returns any other.
+/// Parses the YAML document. Recoverable errors are added to `notes`, and others are returned.
 fn document(
     text: &str,
     files: &mut dyn Files,
@@ -92,11 +92,11 @@ fn document(
         receivers.dialect = Dialect::Alertmanager;
         integrations = alertmanager::read(file, &mut receivers, files, notes);
     }
-    // A route is not blamed for naming what could not be read.
+    // Routes are parsed only if all receiver and interval names were, to avoid follow-on errors.
     let (mut time_intervals, mut has_all_names) = (Intervals::new(), true);
     for (key, node) in file.0 {
         let read = match key.text.as_str() {
-            // The second is the name in Alertmanager before 0.24.
+            // Before 0.24, Alertmanager called this `mute_time_intervals`.
             "time_intervals" | "mute_time_intervals" => {
                 let read = intervals::read(node, &mut time_intervals, receivers.dialect, notes);
                 read.map_err(|config_error| config_error.within(&key.text))
@@ -145,7 +145,7 @@ fn other_setting(name: &str, node: &Node, receivers: &mut Receivers) -> Result<(
                 "{name} {only_with}; or give a receiver a title and a text"
             ));
         }
-        // These have readers of their own.
+        // These settings are parsed elsewhere.
         ("global" | "templates" | "receivers" | "route" | "inhibit_rules", _) => {}
         _ if ["webhook", "slack", "teams", "pagerduty", "email"]
             .iter()
@@ -225,12 +225,13 @@ fn routing(
         .filter(|it| it.dialect == Dialect::Alertmanager);
     let mut fallbacks = Vec::new();
     for (name, receiver) in &mut receivers.by_name {
-        // There, receivers have no timing of their own for rules that name them.
+        // An `alertmanager.yml` has no timing per receiver, so rules that name a receiver directly
+        // use the root route's timing.
         if let Some(root) = root {
             receiver.policy = root.timing.over(&receiver.policy);
         }
-        // A receiver of heartbeats would take the alert for one. In an alertmanager.yml, any
-        // webhook outside the root's receiver may be one.
+        // Do not fall back to a heartbeat receiver, which would treat the alert as a heartbeat. In
+        // an `alertmanager.yml`, any webhook outside the root's receiver may be one.
         let is_doubtful = matches!(receiver.target, Target::Webhook(_))
             && root.is_some_and(|root| !routing.integrations_of(&root.receiver).contains(name));
         let is_for_people = !is_doubtful && !receivers.heartbeats.contains_key(name);
@@ -244,7 +245,7 @@ fn routing(
 
 type Entries = [(streamgauge_logical_plan::declaration::Text, Node)];
 
-/// The entries of a mapping; nothing counts as an empty one.
+/// Returns the entries of a mapping. A null value counts as an empty mapping.
 fn entries(node: &Node) -> Option<&Entries> {
     match &node.kind {
         Kind::Map(entries) => Some(entries),
@@ -257,7 +258,7 @@ fn read<T: DeserializeOwned>(node: &Node) -> Result<T, String> {
     serde_json::from_value(node.to_json()).map_err(|error| error.to_string())
 }
 
-/// The settings of a receiver as they are written. All scalars are texts.
+/// The unvalidated settings of a native receiver. All scalars are deserialised from strings.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
@@ -339,7 +340,7 @@ struct WrittenEmail {
     ca_file: Option<String>,
 }
 
-/// Also returns the receiver's templates, and the interval of its heartbeat.
+/// Parses a native receiver. Also returns its templates and its heartbeat interval.
 fn receiver(
     node: &Node,
     read_secret: &mut impl ReadSecret,
@@ -393,7 +394,7 @@ fn receiver(
     };
     let target: Target = target?;
 
-    // As in Alertmanager, these two are notified of resolved alerts only if that is asked for.
+    // As in Alertmanager, `send_resolved` defaults to false for Slack and e-mail.
     let is_brief = matches!(target, Target::Slack(_) | Target::Email(_));
     let defaults = Policy::native();
     let or = |span: &Option<Span>, default: i64| span.as_ref().map_or(default, |span| span.0);
@@ -457,7 +458,7 @@ pub(super) fn heartbeat_of(span: &Span, target: &Target) -> Result<Duration, Str
     Err(format!("heartbeat {reason}"))
 }
 
-/// A text that is written here or in a file of its own.
+/// Returns a secret that is given either inline (`here`) or in `file`. Fails if both are set.
 fn secret(
     name: &str,
     here: Option<String>,
@@ -535,7 +536,7 @@ fn endpoint(
     })
 }
 
-/// The address at which an Alertmanager takes alerts.
+/// Appends the path of Alertmanager's alerts API to the endpoint's URL, unless it is present.
 fn alerts_of(mut endpoint: Endpoint) -> Result<Endpoint, String> {
     const PATH: &str = "/api/v2/alerts";
     let base = endpoint.url.to_string();
@@ -636,11 +637,11 @@ fn email_of(written: WrittenEmail, read_secret: &mut impl ReadSecret) -> Result<
     }))
 }
 
-/// An address of a web server.
+/// A validated HTTP or HTTPS URL.
 struct Address(Uri);
 
 pub(super) fn address(text: &str) -> Result<Uri, String> {
-    // The text may be a secret, so it is not repeated.
+    // The URL may be a secret, so error messages do not include it.
     let expected = match text.starts_with('$') {
         true => "environment variables are not expanded; put the url into a file, and set url_file",
         false => "a url must have the form https://host/path or http://host/path",
@@ -663,7 +664,7 @@ impl<'de> Deserialize<'de> for Address {
     }
 }
 
-/// The address of a person or program, as `name@host`.
+/// An e-mail address of the form `name@host`.
 struct Mailbox(String);
 
 fn mailbox(text: &str) -> Result<(), String> {
@@ -688,7 +689,7 @@ impl<'de> Deserialize<'de> for Mailbox {
     }
 }
 
-/// One text or several.
+/// A list of strings, which may also be written as a single string.
 pub(super) struct List(pub Vec<String>);
 
 impl<'de> Deserialize<'de> for List {
@@ -714,7 +715,7 @@ impl<'de> Deserialize<'de> for Labels {
     }
 }
 
-/// A length of time in milliseconds.
+/// A duration in milliseconds.
 pub(super) struct Span(pub i64);
 
 impl<'de> Deserialize<'de> for Span {
@@ -724,7 +725,7 @@ impl<'de> Deserialize<'de> for Span {
         let span = span
             .ok()
             .and_then(|span| i64::try_from(span.as_millis()).ok());
-        // Alertmanager allows as much, and no sum of times overflows.
+        // Allow about 292 years, as Alertmanager does. The limit keeps time sums from overflowing.
         let span = span
             .filter(|span| *span <= 292 * 366 * 86_400_000)
             .map(Span);
@@ -739,7 +740,7 @@ pub(super) struct Flag(pub bool);
 impl<'de> Deserialize<'de> for Flag {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Flag, D::Error> {
         let word = String::deserialize(deserializer)?;
-        // Alertmanager reads YAML 1.1.
+        // Accept the booleans of YAML 1.1, as Alertmanager does.
         match word.to_ascii_lowercase().as_str() {
             "true" | "yes" | "y" | "on" => Ok(Flag(true)),
             "false" | "no" | "n" | "off" => Ok(Flag(false)),

@@ -11,7 +11,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 pub(super) trait Files {
     fn read(&mut self, name: &str) -> Result<String, String>;
 
-    /// The names that fit a pattern with `*` and `?` in its last part, in order.
+    /// Returns the sorted file names that match a glob with `*` and `?` in its last component.
     fn matching(&self, pattern: &str) -> Vec<String>;
 }
 

@@ -25,7 +25,7 @@ const WEEKDAYS: &str = "sunday monday tuesday wednesday thursday friday saturday
 const MONTHS: &str =
     "january february march april may june july august september october november december";
 
-/// Adds the named intervals of a list.
+/// Parses a list of named time intervals into `all`.
 pub(super) fn read(
     list: &Node,
     all: &mut Intervals,

@@ -1,10 +1,11 @@
-//! Reads YAML as Go's library does, which asks for less white space than the standard: before the
-//! further lines of brackets and quotes, before a comment, and after a colon. Where the parser
-//! misses some, it is added. Values and line numbers stay the same.
+//! Parses YAML as leniently as Go's library, which requires less white space than the standard:
+//! before continuation lines in brackets and quotes, before a comment, and after a colon. Missing
+//! white space is inserted where the parser reports an error. Values and line numbers do not
+//! change.
 
 use streamgauge_common::yaml::{Document, YamlError, config_documents};
 
-/// The text is parsed again after each.
+/// The maximum number of white space repairs, each of which parses the whole text again.
 const REPAIRS_MAX: usize = 200;
 const INDENT: usize = 64;
 
@@ -43,7 +44,7 @@ fn repaired(text: &str, error: &YamlError) -> Option<String> {
     Some([before, &added, rest].concat())
 }
 
-/// `text` begins with the opening one.
+/// Returns the byte offset of the closing quote. `text` must begin with the opening quote.
 fn closing_quote(text: &str) -> Option<usize> {
     let mut letters = text.char_indices().peekable();
     let (_, quote) = letters.next()?;

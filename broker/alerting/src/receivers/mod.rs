@@ -1,7 +1,7 @@
 //! The receivers of alerts, from the file that the setting `alert.receivers.file` names.
 //!
-//! The file belongs to the operator. A declaration only names a receiver, since every client that
-//! may create topics could otherwise make the broker call addresses and read files.
+//! Only the operator controls the file, and a declaration can only name a receiver. Otherwise any
+//! client that may create topics could make the broker request arbitrary URLs and read files.
 
 mod alertmanager;
 mod file;
@@ -38,34 +38,34 @@ use super::routing::Routing;
 use super::state::{Delivery, Failure, Policies, State};
 use super::template::Templates;
 
-/// How often the file and those that it names are read again.
+/// The interval for reloading the receivers file and the files that it references.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const RESOLVE_TIMEOUT_MS_DEFAULT: i64 = 5 * 60_000;
 
 /// Sends a notification in place of its receiver's [`Target`].
 type Sender = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>;
 
-/// Everything that the file says.
+/// The parsed contents of the receivers file.
 #[derive(Clone, Default)]
 pub struct Receivers {
-    /// For an `alertmanager.yml`, it has the integrations, under names such as `ops/slack[0]`.
+    /// The receivers by name. For an `alertmanager.yml`, the integrations, such as `ops/slack[0]`.
     pub by_name: BTreeMap<String, Receiver>,
-    /// Topics with alerts that other programs evaluate and write in our form.
+    /// Additional alert topics, which other programs write in Streamgauge's record format.
     pub topics: Vec<String>,
-    /// Where people find the page; empty if it is nowhere.
+    /// The base URL of the web UI, or empty if there is none.
     pub external_url: String,
     pub(crate) routing: Arc<Routing>,
-    /// By the name of their receiver.
+    /// The message templates, keyed by receiver name.
     templates: BTreeMap<String, Templates>,
     /// The integrations of an `alertmanager.yml`, by their names in `by_name`.
     integrations: BTreeMap<String, Arc<Integration>>,
     dialect: Dialect,
     resolve_timeout_ms: Option<i64>,
     warnings: Vec<String>,
-    /// The intervals of the receivers that get heartbeats.
+    /// The heartbeat interval of each receiver that has one.
     pub(crate) heartbeats: BTreeMap<String, Duration>,
     pub(crate) sender: Option<Sender>,
-    /// Changes with the file and with those that it names.
+    /// A hash of the receivers file and the files that it references, to detect changes.
     digest: u64,
 }
 
@@ -75,7 +75,7 @@ pub struct Receiver {
     pub target: Target,
 }
 
-/// Where messages go.
+/// The destination of a receiver's messages.
 #[derive(Clone)]
 pub enum Target {
     Webhook(Endpoint),
@@ -84,15 +84,15 @@ pub enum Target {
     PagerDuty(PagerDuty),
     Email(Email),
     Teams(Endpoint),
-    /// For routes whose alerts nobody is to get.
+    /// Discards all messages, for routes that should notify nobody.
     Discard,
 }
 
-/// An address that takes POST requests.
+/// An HTTP endpoint to which messages are posted.
 #[derive(Clone)]
 pub struct Endpoint {
     pub url: Uri,
-    /// The header of this name.
+    /// The value of the `Authorization` header.
     pub authorization: Option<HeaderValue>,
     pub trust: Trust,
     pub proxy: Proxy,
@@ -118,17 +118,17 @@ pub struct Email {
     pub to: Vec<String>,
     /// User and password.
     pub login: Option<(String, String)>,
-    /// Without TLS, messages and passwords can be read on the way.
+    /// Whether to refuse to send without TLS, which would expose messages and passwords.
     pub require_tls: bool,
-    /// Whether TLS begins at once, without STARTTLS.
+    /// Whether the connection starts with a TLS handshake instead of using STARTTLS.
     pub implicit_tls: bool,
-    /// The name in EHLO, if it is not that of this machine.
+    /// The host name to send in EHLO. Defaults to this machine's name.
     pub hello: Option<String>,
     pub trust: Trust,
 }
 
 impl Target {
-    /// For people.
+    /// Returns the human-readable name of the target's type.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Webhook(_) => "webhook",
@@ -143,7 +143,7 @@ impl Target {
 }
 
 impl Receivers {
-    /// Nobody is notified.
+    /// Creates a configuration without receivers, so that nobody is notified.
     pub fn none(page_url: String) -> Receivers {
         Receivers {
             external_url: page_url,
@@ -151,8 +151,8 @@ impl Receivers {
         }
     }
 
-    /// Reads the file. `page_url` is where the page is, unless the file says otherwise. The error
-    /// names all errors, a line each.
+    /// Loads the receivers file. `page_url` is the default for `external_url`. The error lists all
+    /// problems, one per line.
     pub fn load(path: &Path, page_url: &str) -> Result<Receivers, String> {
         let mut directory = files::Directory {
             path: path.parent().unwrap_or(Path::new("")),
@@ -169,12 +169,13 @@ impl Receivers {
         Ok(receivers)
     }
 
-    /// The settings that have no effect, or an unexpected one, each with its line.
+    /// Returns warnings, with line numbers, about settings that have no effect or an unexpected
+    /// one.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// The names that routes and rules can use.
+    /// Returns the receiver names that routes and rules can refer to.
     pub fn names(&self) -> Vec<&str> {
         let names = self.by_name.keys().map(|id| self.name_of(id));
         Vec::from_iter(BTreeSet::from_iter(names))
@@ -190,18 +191,19 @@ impl Receivers {
         self.by_name.contains_key(name) || self.routing.integrations.contains_key(name)
     }
 
-    /// Why nothing can be sent to an entry of `by_name`, if the file shows that.
+    /// Returns the configuration problem, if any, that prevents sending to an entry of `by_name`.
     pub fn fault(&self, name: &str) -> Option<&str> {
         self.integrations.get(name)?.fault.as_deref()
     }
 
-    /// How long a posted alert without an end fires.
+    /// Returns the time after which a posted alert without `endsAt` resolves.
     pub(crate) fn resolve_timeout_ms(&self) -> i64 {
         self.resolve_timeout_ms
             .unwrap_or(RESOLVE_TIMEOUT_MS_DEFAULT)
     }
 
-    /// Like [`imagined`](super::recipients::imagined), with this file's meaning of `alert`.
+    /// Builds a hypothetical alert like [`imagined`](super::recipients::imagined), but interprets
+    /// the label `alert` in this file's dialect.
     pub fn imagine(&self, labels: &[&str], notify: &[&str], at_ms: i64) -> Result<Change, String> {
         imagined_in(self.dialect, labels, notify, at_ms)
     }
@@ -219,7 +221,7 @@ impl Receivers {
         names.filter(|name| seen.insert(*name)).collect()
     }
 
-    /// Who would be notified of an alert at a time, if there were no other alert and no silence.
+    /// Returns who would be notified of an alert at `at_ms`, ignoring other alerts and silences.
     pub fn preview(&self, change: &Change, at_ms: i64) -> Recipients {
         (self.empty_state()).recipients(None, change, at_ms)
     }
@@ -264,8 +266,8 @@ impl Receivers {
     }
 }
 
-/// Reads the file again and again, and passes on what has changed. Errors leave the receivers as
-/// they were; `problem` has them until they are mended.
+/// Periodically reloads the file and publishes changes to `receivers`. If it has errors, the
+/// receivers stay unchanged, and `problem` holds the errors until they are fixed.
 pub async fn follow(
     path: PathBuf,
     page_url: String,
@@ -281,7 +283,8 @@ pub async fn follow(
         let loaded = loading.await.unwrap_or_else(|error| Err(error.to_string()));
         let config_errors = match loaded {
             Ok(new) if new.digest == receivers.borrow().digest => None,
-            // An editor or a full disk can leave the file empty.
+            // Reject a file that has lost all receivers, as an editor or a full disk can truncate
+            // it.
             Ok(new) if new.by_name.is_empty() && !receivers.borrow().by_name.is_empty() => Some(
                 "alert.receivers.file has no receivers; to remove them all, restart the broker"
                     .to_owned(),

@@ -49,7 +49,7 @@ const INHIBIT_RULE: [&str; 8] = [
 ];
 
 pub(super) struct Reader<'f> {
-    /// Those with errors included, so that these are reported only once.
+    /// All receiver names. Invalid receivers are included, so that routes to them add no errors.
     names: &'f [&'f str],
     receivers: &'f Receivers,
     notes: &'f mut Notes,
@@ -97,7 +97,7 @@ impl<'f> Reader<'f> {
         Ok(Routing::new(root))
     }
 
-    /// `lineage` is a hash of the matchers of all ancestors.
+    /// Parses a route and its children. `lineage` is a hash of the matchers of all ancestors.
     fn route(&mut self, node: &Node, parent: &Route, lineage: &str) -> Result<Route, ConfigError> {
         self.count += 1;
         if self.count > ROUTES_MAX {
@@ -163,7 +163,8 @@ impl<'f> Reader<'f> {
             route.routes.push(Arc::new(child));
         }
         if dialect == Dialect::Alertmanager && route.timing != Timing::default() {
-            // Alertmanager looks for repeats only once in each group_interval.
+            // Round `repeat_interval` up to a multiple of `group_interval`, because Alertmanager
+            // checks for repeats only once per `group_interval`.
             let policy = route.timing.over(&Policy::default());
             let intervals = (policy.repeat_interval_ms - 1) / policy.group_interval_ms + 1;
             route.timing.repeat_interval_ms = Some(intervals * policy.group_interval_ms);
@@ -194,7 +195,7 @@ impl<'f> Reader<'f> {
         names.iter().map(find).collect()
     }
 
-    /// Reads `matchers` and its older forms `match` and `match_re`, each after `prefix`.
+    /// Parses `matchers` and its older forms `match` and `match_re`, with `prefix` before each key.
     fn matchers(
         &mut self,
         settings: &Settings<'_>,
@@ -217,7 +218,7 @@ impl<'f> Reader<'f> {
             for (name, value) in labels.unwrap_or_default() {
                 let value = value.unwrap_or_default();
                 let matcher = match is_pattern {
-                    // Alertmanager shows this form in `groupKey`.
+                    // Anchor the pattern, because Alertmanager shows it that way in `groupKey`.
                     true if dialect == Dialect::Alertmanager => {
                         Matcher::like(&name, &format!("^(?:{value})$"), &mut self.regexes)
                     }
@@ -232,7 +233,7 @@ impl<'f> Reader<'f> {
         Ok(matchers)
     }
 
-    /// Alertmanager takes `a='b'`, `a==b` and `a=b c=d` literally, which few people mean.
+    /// Warns of likely mistakes that Alertmanager takes literally: `a='b'`, `a==b` and `a=b c=d`.
     fn warn_of_slips(&mut self, node: &Node, read: &[Matcher]) {
         let meant = Matcher::parse_list(&node.place.text, &mut RegexBudget::for_request());
         if !meant.is_ok_and(|meant| meant.iter().zip(read).all(|(a, b)| a.value == b.value)) {
@@ -260,7 +261,7 @@ impl<'f> Reader<'f> {
     }
 }
 
-/// See [`Route::key`].
+/// Builds [`Route::key`] from the parent's key and the route's sorted matchers.
 fn key(parent: &Route, matchers: &[Matcher]) -> String {
     let mut sorted = Vec::from_iter(matchers);
     sorted.sort_by_key(|it| (it.label_name(), &it.value));

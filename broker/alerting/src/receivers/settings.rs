@@ -1,4 +1,4 @@
-//! Reads the mappings of routes, inhibit rules and time intervals, so that an error has its line.
+//! Helpers that read the YAML of routes, inhibit rules and intervals, with line numbers in errors.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ impl ConfigError {
     }
 }
 
-/// The diagnostics of a file, by line. A setting that is shared is named once.
+/// A file's errors and warnings, sorted by line. Duplicates from shared settings are dropped.
 #[derive(Default)]
 pub(super) struct Notes {
     pub errors: BTreeSet<ConfigError>,
@@ -52,7 +52,7 @@ impl Notes {
     }
 }
 
-/// A mapping. [`Settings::of`] checks that its keys are all known and distinct.
+/// The entries of a YAML mapping. [`Settings::of`] checks that its keys are known and distinct.
 #[derive(Clone, Copy)]
 pub(super) struct Settings<'n>(pub &'n [(Text, Node)]);
 
@@ -82,7 +82,7 @@ impl<'n> Settings<'n> {
         Ok(Settings(entries))
     }
 
-    /// A setting without a value counts as missing.
+    /// Returns the setting's value, or `None` if it is missing or null.
     pub fn get(&self, name: &str) -> Option<&'n Node> {
         self.written(name)
             .filter(|node| !matches!(node.kind, Kind::Null))

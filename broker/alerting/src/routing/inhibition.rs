@@ -1,4 +1,4 @@
-//! Inhibition: while a source alert fires, the alerts that it explains cause no notifications.
+//! Inhibition: while a source alert fires, notifications for its target alerts are suppressed.
 //!
 //! A source inhibits even if it is silenced or inhibited itself. An alert that matches both sides
 //! of a rule is not inhibited by another such alert, and so not by itself.
@@ -23,16 +23,16 @@ pub struct InhibitRule {
 #[derive(Debug, Default)]
 pub struct Sources(BTreeSet<(Bucket, Option<Source>)>);
 
-/// Sources that inhibit the same alerts.
+/// The key of a set of source alerts that inhibit the same targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Bucket {
     rule: usize,
-    /// A hash, because the labels can take many kilobytes.
+    /// A hash of the values of the rule's `equal` labels, which can take many kilobytes.
     equal: u64,
     are_targets: bool,
 }
 
-/// The one that has fired longest comes first.
+/// A firing source alert. Sources are ordered by start time, oldest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Source {
     pub since_ms: i64,
@@ -61,8 +61,8 @@ impl InhibitRule {
 }
 
 impl Sources {
-    /// Notes that an alert fires, or no longer does. Returns true if that may change which alerts
-    /// are inhibited.
+    /// Adds or removes a source alert, depending on `is_firing`. Returns true if that may change
+    /// which alerts are inhibited.
     pub fn set(
         &mut self,
         rules: &[InhibitRule],
@@ -84,7 +84,7 @@ impl Sources {
         needs_notification
     }
 
-    /// The oldest source that inhibits the target. `change_of` finds a source's labels.
+    /// Returns the oldest source that inhibits `target`. `change_of` looks up a source's labels.
     pub fn inhibitor<'c>(
         &self,
         rules: &[InhibitRule],

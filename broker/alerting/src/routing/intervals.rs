@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 pub const DAY_MINUTES: i32 = 24 * 60;
-/// The search for the end of a mute passes at most so many edges of intervals and midnights. A
-/// longer mute is examined again from there.
+/// The maximum number of interval boundaries and midnights that one search for the end of a mute
+/// period visits. For a longer period, a later search continues from there.
 const EDGES_MAX: usize = 128;
 
 /// A route's `mute_time_intervals` and `active_time_intervals`.
@@ -16,25 +16,26 @@ const EDGES_MAX: usize = 128;
 pub struct Schedule {
     mute: Vec<Arc<Named>>,
     active: Vec<Arc<Named>>,
-    /// The mute that was found last. Every alert and group of the route asks for the same one.
+    /// The last mute period found. It is cached because all alerts and groups of the route query
+    /// it.
     known: Mutex<Range<i64>>,
 }
 
-/// Contains a time if one of its intervals does.
+/// A named time interval: the union of `intervals`.
 #[derive(Debug)]
 pub struct Named {
     pub name: String,
     pub intervals: Vec<Interval>,
 }
 
-/// Contains a time if each list is empty or has a range with it.
+/// A recurring time interval. A time is in it if it matches a range in every non-empty list.
 #[derive(Debug)]
 pub struct Interval {
-    /// In minutes after midnight.
+    /// Times of day, in minutes after midnight.
     pub times: Vec<Range<i32>>,
     /// Sunday is 0.
     pub weekdays: Vec<RangeInclusive<i32>>,
-    /// -1 is the last day.
+    /// Negative days count from the end of the month, so `-1` is the last day.
     pub days_of_month: Vec<RangeInclusive<i32>>,
     pub months: Vec<RangeInclusive<i32>>,
     pub years: Vec<RangeInclusive<i32>>,
@@ -61,7 +62,8 @@ impl Schedule {
             || !self.active.is_empty() && !self.active.iter().any(contains)
     }
 
-    /// The mute intervals that contain the time, or else the active ones if none of them does.
+    /// Returns the names of the intervals that mute the route at `at_ms`: the mute intervals that
+    /// contain the time, or else all active intervals if none of them contains it.
     pub fn muted_by(&self, at_ms: i64) -> Vec<String> {
         let mut muting = Vec::from_iter(self.mute.iter().filter(|named| named.contains(at_ms)));
         if muting.is_empty() && self.is_muted(at_ms) {
@@ -70,7 +72,7 @@ impl Schedule {
         muting.iter().map(|named| named.name.clone()).collect()
     }
 
-    /// Why the route is muted, for people.
+    /// Returns a human-readable reason why the route is muted.
     pub fn reason(&self, at_ms: i64) -> String {
         let names = self.muted_by(at_ms).join(", ");
         match self.mute.iter().any(|named| named.contains(at_ms)) {
@@ -79,8 +81,8 @@ impl Schedule {
         }
     }
 
-    /// `None` if the route is not muted at that time. Otherwise a later time up to which it stays
-    /// muted, which is the end of the mute unless that lies beyond [`EDGES_MAX`].
+    /// Returns the end of the mute period that contains `at_ms`, or `None` if the route is not
+    /// muted. If the search reaches [`EDGES_MAX`] first, returns the time at which it stopped.
     pub fn muted_until(&self, at_ms: i64) -> Option<i64> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if !known.contains(&at_ms) {

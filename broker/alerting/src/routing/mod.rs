@@ -24,30 +24,30 @@ pub struct Routing {
     root: Option<Arc<Route>>,
     by_id: BTreeMap<String, Arc<Route>>,
     pub inhibit_rules: Vec<InhibitRule>,
-    /// The receivers that stand in for a missing `route`. They also get `ReceiverFailing` whatever
-    /// the routes say, since those may lead only to receivers that fail.
+    /// The receivers to use if the file has no `route`. They also get `ReceiverFailing` regardless
+    /// of the routes, which may lead only to failing receivers.
     pub fallbacks: Vec<String>,
     pub integrations: Integrations,
 }
 
-/// A node of the routing tree, with what it inherits.
+/// A node of the routing tree, with inherited settings filled in.
 #[derive(Debug, Default)]
 pub struct Route {
-    /// Keeps the route's groups apart from those of other routes. It survives edits of other routes
-    /// and of the timing. It is empty for a root without a timing, which shares the groups of
-    /// `notify`.
+    /// Distinguishes this route's groups from those of other routes. It is stable across edits of
+    /// other routes and of the timing. It is empty for a root without timing settings, which shares
+    /// its groups with rules that name the receiver in `notify`.
     pub id: String,
-    /// The matchers from the root to this route, for people.
+    /// The matchers from the root to this route, in human-readable form.
     pub path: String,
-    /// The same, as Alertmanager writes them in `groupKey`.
+    /// The matchers from the root to this route, as Alertmanager writes them in `groupKey`.
     pub key: String,
     pub dialect: Dialect,
     pub receiver: String,
     pub matchers: Vec<Matcher>,
-    /// Whether an alert that matches is also offered to the next siblings.
+    /// Whether a matching alert is also tested against the following sibling routes.
     pub continues: bool,
     pub timing: Timing,
-    /// Not inherited.
+    /// The route's mute and active time intervals, which child routes do not inherit.
     pub schedule: Schedule,
     pub routes: Vec<Arc<Route>>,
 }
@@ -66,9 +66,9 @@ pub struct Timing {
 pub struct Destination<'r> {
     /// The name of one integration, which has its own policy and groups.
     pub receiver: &'r str,
-    /// The name that routes and rules use.
+    /// The receiver name that routes and rules use.
     pub name: &'r str,
-    /// `None` if the alert's rule names the receiver, and for a fallback.
+    /// The matching route. `None` if the alert's rule names the receiver, and for a fallback.
     pub route: Option<&'r Route>,
 }
 
@@ -100,8 +100,9 @@ impl Routing {
         self.by_id.get(id).map(Arc::as_ref)
     }
 
-    /// The receivers that the alert names, or else those of its routes. The routes also stand in
-    /// for a receiver that is not defined, so that a misspelt name still pages somebody.
+    /// Returns the receivers in the alert's `notify`, or else those of its matching routes. The
+    /// routes also apply if a named receiver is undefined, so that a misspelt name still pages
+    /// somebody.
     pub fn destinations<'r>(
         &'r self,
         change: &'r Change,
@@ -126,7 +127,8 @@ impl Routing {
             })
         };
         let mut all = Vec::from_iter(named.chain(routed).flat_map(expand));
-        // The routes of an alertmanager.yml suffice if they lead to another integration.
+        // `ReceiverFailing` also goes to the fallbacks, unless the routes of an `alertmanager.yml`
+        // already lead to another integration.
         let is_failure = failing.is_some() && all.iter().all(|to| to.receiver == to.name);
         if is_failure || (is_routed && self.root.is_none()) {
             for fallback in &self.fallbacks {
@@ -145,7 +147,7 @@ impl Route {
         self.timing.over(own).group_in(self.dialect, change)
     }
 
-    /// Adds the deepest routes that match. This route itself is known to match.
+    /// Adds the deepest matching routes to `found`. The caller has checked that `self` matches.
     fn find<'r>(&'r self, change: &Change, found: &mut Vec<&'r Route>) {
         let count_before = found.len();
         for child in &self.routes {
@@ -163,7 +165,7 @@ impl Route {
 }
 
 impl Timing {
-    /// A receiver's policy on a route with this timing.
+    /// Returns the receiver's policy `own`, overridden by the settings that this timing has.
     pub fn over(&self, own: &Policy) -> Policy {
         Policy {
             group_by: self.group_by.as_deref().unwrap_or(&own.group_by).clone(),

@@ -1,4 +1,4 @@
-//! The result of an attempt to notify a receiver, and how far earlier attempts have come.
+//! The result of an attempt to notify a receiver, and the progress made by earlier attempts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl From<Failure> for Attempt {
     }
 }
 
-/// The receiver certainly does not have the message.
+/// Creates a failure for a message that was definitely not delivered.
 pub fn refused(reason: impl Into<String>) -> Failure {
     Failure {
         reason: reason.into(),
@@ -43,7 +43,7 @@ pub fn refused(reason: impl Into<String>) -> Failure {
     }
 }
 
-/// The receiver may have the message.
+/// Creates a failure for a message that may have been delivered anyway.
 pub fn doubtful(reason: impl Into<String>) -> Failure {
     Failure {
         reason: reason.into(),
@@ -51,14 +51,14 @@ pub fn doubtful(reason: impl Into<String>) -> Failure {
     }
 }
 
-/// The parts of a notification that have arrived, so that a retry can leave them out. A part is an
-/// alert for a webhook, and a recipient for an e-mail. Its name changes with what it says.
+/// The ids of a notification's delivered parts, which a retry skips. A part is an alert for a
+/// webhook, and a recipient for an e-mail. Its id changes when its content does.
 #[derive(Debug, Default)]
 pub struct Progress(BTreeSet<String>);
 
 impl Progress {
-    /// The items whose parts have yet to arrive. Forgets all other parts, so that a state which an
-    /// alert leaves and enters again is sent again.
+    /// Returns the items that have not been delivered yet. Forgets delivered parts that are not in
+    /// `items`, so that an alert that returns to an earlier state is sent again.
     pub fn pending<T: Copy>(
         &mut self,
         items: impl Iterator<Item = T>,
@@ -84,7 +84,7 @@ impl Progress {
     }
 }
 
-/// Names an alert together with its state.
+/// Returns an alert's id for `Progress`: its fingerprint, start time and firing state.
 pub fn part_of(alert: &Reported) -> String {
     let Reported { change, is_firing } = alert;
     let began_ms = change.began_at().milliseconds();

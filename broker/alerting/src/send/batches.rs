@@ -9,11 +9,11 @@ use crate::receivers::Endpoint;
 use crate::state::Reported;
 
 const ALERTS_PER_REQUEST_MAX: usize = 200;
-/// Only a request with a single alert is larger.
+/// The maximum request size. Only a request with a single alert may exceed it.
 const REQUEST_BYTES_MAX: usize = 512 << 10;
 
-/// Halves a request that is too large, and goes on after one whose content is refused. Any other
-/// failure ends the attempt.
+/// Posts the undelivered alerts in batches. Halves a batch that is too large, and continues after a
+/// batch whose content is rejected. Any other failure ends the attempt.
 pub async fn post_all(
     endpoint: &Endpoint,
     alerts: &[Reported],

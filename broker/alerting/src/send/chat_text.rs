@@ -1,14 +1,14 @@
-//! Keeps users' text from becoming markup in Slack and Mattermost.
+//! Escapes user-supplied text so that Slack and Mattermost do not interpret it as markup.
 //!
 //! Slack has no escape for its formatting characters, and Mattermost renders the same fields as
-//! Markdown. Both leave code spans alone, so a word that could be markup goes into one.
+//! Markdown. Neither formats code spans, so any word that could be markup is wrapped in one.
 
 use crate::template::Place;
 
-/// Invisible, and ends a mention or a link before it begins.
+/// An invisible character that is inserted to break up mention and link syntax.
 const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
-/// One line for a field without formatting: no mentions, links or entities.
+/// Escapes text as one line for an unformatted field, disabling mentions, links and entities.
 pub fn plain(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for character in text.chars() {
@@ -24,7 +24,7 @@ pub fn plain(text: &str) -> String {
     line
 }
 
-/// One line for a field with formatting.
+/// Escapes text as one line for a formatted field, wrapping possible markup in code spans.
 pub fn literal(text: &str) -> String {
     let words = text.split(|it: char| it.is_whitespace() || it.is_control());
     let words = words.filter(|word| !word.is_empty()).enumerate();
@@ -32,7 +32,7 @@ pub fn literal(text: &str) -> String {
         // At the start of a line, `-`, `>` or `1.` would begin a list or a quote.
         let begins_block = at == 0 && !word.starts_with(char::is_alphabetic) && !is_number(word);
         match begins_block || could_be_markup(word) {
-            // Nothing escapes a backtick in a code span.
+            // A backtick cannot be escaped in a code span, so replace it.
             true => format!("`{}`", plain(word).replace('`', "'")),
             false => plain(word),
         }
@@ -40,10 +40,10 @@ pub fn literal(text: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// A value in a template, for a field with formatting.
+/// Escapes a template value for a formatted field, according to its context `place`.
 pub fn escaped(value: &str, place: Place) -> String {
     match place {
-        // `1.` would begin a list, but `1.5` does not.
+        // Numbers need no escaping, except those like `1.`, which would begin a list.
         Place::Prose if value.parse::<f64>().is_ok() && !value.ends_with('.') => value.to_owned(),
         Place::Prose => literal(value),
         Place::Code | Place::Block | Place::Url => plain(value).replace('`', "'"),
@@ -58,9 +58,9 @@ fn could_be_markup(word: &str) -> bool {
     let characters: Vec<char> = format!(" {word} ").chars().collect();
     characters.windows(3).any(|window| match *window {
         [before, '_', after] => !(before.is_alphanumeric() && after.is_alphanumeric()),
-        // Emoji and URLs, but not times.
+        // A colon may belong to an emoji or a URL, unless it is between digits, as in a time.
         [before, ':', after] => after != ' ' && !(before.is_numeric() && after.is_numeric()),
-        // Host names become links.
+        // A dot before a letter may belong to a host name, which would become a link.
         [_, '.', after] => after.is_alphabetic(),
         [_, character, _] => "*~`[]\\|#@$".contains(character),
         _ => false,

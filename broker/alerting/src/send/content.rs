@@ -47,7 +47,7 @@ fn in_html(value: &str, place: Place) -> String {
     let (scheme, _) = value.split_once(':').unwrap_or_default();
     let scheme = scheme.replace(|it| it <= ' ', "").to_ascii_lowercase();
     let value = match (place, scheme.as_str()) {
-        // In a link, a zero-width space makes the scheme a harmless path.
+        // Prefix a zero-width space, which turns a dangerous URL scheme into a harmless path.
         (_, "javascript" | "vbscript" | "data") => format!("\u{200b}{value}"),
         (Place::Url, _) => as_url(value).replace('&', "%26").replace('#', "%23"),
         _ => value.to_owned(),
@@ -71,7 +71,7 @@ fn slack_markup(setting: &str) -> Markup {
     markup
 }
 
-/// The settings that have come to more than a blank text. Lists lose the items whose link is blank.
+/// Returns the settings that did not render as blank. List items with an empty link are dropped.
 fn filled(content: &Value) -> impl Iterator<Item = (&str, Value)> {
     let all = content.as_object().into_iter().flatten();
     let all = all.filter(|(_, value)| value.as_str().is_none_or(|it| !it.trim().is_empty()));
@@ -120,7 +120,8 @@ pub fn lacks_key(message: &Notification) -> bool {
             .is_none()
 }
 
-/// A `service_key` makes it an event of version 1.
+/// Applies the content settings to a PagerDuty event. With a `service_key`, converts the event to
+/// the format of Events API version 1.
 pub fn pagerduty(message: &Notification, mut event: Value) -> Value {
     let content = message.content(no_markup);
     for (name, value) in filled(&content) {
@@ -130,7 +131,7 @@ pub fn pagerduty(message: &Notification, mut event: Value) -> Value {
             _ if event["event_action"] == "resolve" => {}
             "client" | "client_url" | "links" | "images" => event[name] = value,
             "description" => event["payload"]["summary"] = json!(truncated(text, LINE_BYTES_MAX)),
-            // PagerDuty refuses an event with a severity that it does not know.
+            // Normalise the severity, because PagerDuty rejects an event with an unknown one.
             "severity" => event["payload"][name] = json!(Severity::named(text).name()),
             "details" => {
                 filled(&value).for_each(|(name, it)| event["payload"]["custom_details"][name] = it);

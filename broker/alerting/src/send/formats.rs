@@ -1,4 +1,4 @@
-//! The JSON of receivers that take HTTP requests.
+//! Builds the JSON payloads for receivers that take HTTP requests.
 
 use serde_json::{Value, json};
 
@@ -15,21 +15,21 @@ use crate::posted::is_posted;
 use crate::state::Reported;
 use crate::template::as_text;
 
-/// What Alertmanager writes where a time is not known yet.
+/// The timestamp that Alertmanager writes for an unset time.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
-/// People read this many alerts in a message to Slack, and PagerDuty keeps as many.
+/// The maximum number of alerts listed in a Slack or Teams message, or a PagerDuty event.
 pub const ALERTS_TO_READ_MAX: usize = 20;
 /// The longest title or line in Slack and PagerDuty, before escaping. Twenty alerts then stay below
 /// PagerDuty's limit of 512 KB for an event.
 pub const LINE_BYTES_MAX: usize = 1_024;
 /// The longest text of a link in PagerDuty.
 const LINK_TEXT_BYTES_MAX: usize = 200;
-/// No more alerts are added to a text in Slack that would then be longer than this.
+/// The length limit for adding more alerts to the text of a Slack message.
 const SLACK_TEXT_BYTES_MAX: usize = 7_500;
 
-/// Alertmanager's format for webhooks, version 4, for any batch of the message's alerts. The status
-/// and the common entries are those of the whole message. Alerts that were not posted also
-/// have their values.
+/// Returns a function that formats a batch of the message's alerts as an Alertmanager webhook
+/// payload, version 4. The status and common entries describe the whole message. Alerts that were
+/// not posted also include their values.
 pub fn webhook(message: &Notification) -> impl Fn(&[&Reported]) -> Value {
     let head = json!({
         "version": "4",
@@ -74,16 +74,17 @@ pub fn webhook(message: &Notification) -> impl Fn(&[&Reported]) -> Value {
     }
 }
 
-/// The body of a request to Alertmanager's API, version 2, for any batch of the message's alerts.
+/// Returns a function that formats a batch of alerts for Alertmanager's API, version 2.
 pub fn alertmanager(message: &Notification, now_ms: i64) -> impl Fn(&[&Reported]) -> Value {
     move |alerts| {
         let alerts = alerts.iter().map(|alert| {
             let Reported { change, is_firing } = alert;
-            // An Alertmanager would drop an incident that is over when it first hears of it.
+            // Send an incident that ended unnotified as firing, with an `ended_at` annotation. An
+            // Alertmanager would drop an alert that is already resolved when it first arrives.
             let ended = is_unnotified(change).then(|| ended_at(change).to_string());
             let mut annotations = annotations(change);
             annotations.extend(ended.as_deref().map(|ended| ("ended_at", ended)));
-            // Without a later message, the alert is resolved at this time.
+            // Alertmanager resolves the alert at `ends_at`, unless a later message refreshes it.
             let ends_at = match *is_firing || ended.is_some() {
                 true => Time::new(now_ms + REFRESHED_FOR_MS),
                 false => ended_at(change).min(Time::new(now_ms)),
@@ -111,7 +112,7 @@ pub fn lines(alert: &Reported) -> [String; 3] {
     lines.map(|line| truncated(&line, LINE_BYTES_MAX))
 }
 
-/// For an incoming webhook of Slack, and of what understands the same, such as Mattermost.
+/// Builds the payload for an incoming webhook of Slack or a compatible service like Mattermost.
 pub fn slack(message: &Notification, channel: Option<&str>) -> Value {
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {
@@ -120,7 +121,7 @@ pub fn slack(message: &Notification, channel: Option<&str>) -> Value {
             let [summary, details, condition] = lines(alert);
             let summary = summary.lines().map(literal).filter(|line| !line.is_empty());
             let summary = Vec::from_iter(summary.map(|line| format!("*{line}*"))).join("\n");
-            // The title links to a message's only alert.
+            // A single alert needs no link of its own, because the title links to it.
             let link = match plain(&message.link_of(alert)) {
                 link if link.is_empty() || message.alerts.len() == 1 => String::new(),
                 link => format!(" <{link}|Open>"),
@@ -158,7 +159,7 @@ pub fn slack(message: &Notification, channel: Option<&str>) -> Value {
     body
 }
 
-/// An event for PagerDuty's Events API, version 2. All events of a group are about one incident.
+/// Builds an event for PagerDuty's Events API, version 2. Each alert group maps to one incident.
 pub fn pagerduty(message: &Notification, routing_key: &str) -> Value {
     if message.is_firing() {
         return pagerduty_trigger(message, routing_key);
@@ -172,7 +173,7 @@ pub fn pagerduty(message: &Notification, routing_key: &str) -> Value {
 }
 
 pub fn pagerduty_trigger(message: &Notification, routing_key: &str) -> Value {
-    // Nothing resolves an event, so each message about events opens an incident of its own.
+    // Event alerts never resolve, so give each message about them its own incident key.
     let of_event = message.first_event().map(Change::fingerprint);
     let dedup_key = digest(&(message.group_key() + &of_event.unwrap_or_default()));
     let named = message

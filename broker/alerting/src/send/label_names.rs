@@ -1,12 +1,12 @@
-//! Names of labels and annotations that every Alertmanager accepts. Before 0.27, it refuses an
-//! alert with anything but ASCII letters, digits and underscores in a name.
+//! Converts label and annotation names to ones that every Alertmanager accepts. Before 0.27, it
+//! rejects an alert with anything but ASCII letters, digits and underscores in a name.
 
 use std::collections::BTreeMap;
 
 use crate::alert::digest;
 
-/// The entries under valid and distinct names. A valid name never changes. Another one gets a hash
-/// as its suffix if replacing its characters leaves it ambiguous.
+/// Returns the entries with invalid characters in their names replaced. If that makes a name
+/// ambiguous, it gets a hash as a suffix. Valid names never change.
 pub fn with_valid_names<'e>(entries: BTreeMap<&str, &'e str>) -> BTreeMap<String, &'e str> {
     let mut uses: BTreeMap<String, usize> = BTreeMap::new();
     for name in entries.keys() {

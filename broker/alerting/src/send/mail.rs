@@ -21,7 +21,8 @@ use crate::receivers::Email;
 /// The name of this machine in e-mails.
 pub static HOST: LazyLock<String> = LazyLock::new(local_hostname);
 
-/// Takes the addresses from `own`, the rendered settings of an `alertmanager.yml`, if any.
+/// Returns `email` with the sender and recipients from `own`, the rendered settings of an
+/// `alertmanager.yml`. If `own` is null, `email` is unchanged.
 pub fn addressed(email: &Email, own: &Value) -> Result<Email, String> {
     let mut email = email.clone();
     if !own.is_null() {
@@ -40,7 +41,7 @@ fn mailboxes(setting: &Value) -> Option<Mailboxes> {
     Some(all).filter(|all| all.iter().next().is_some())
 }
 
-/// All of it is ASCII, unless an address is not.
+/// Formats the message as an e-mail. The result is ASCII, unless an address is not.
 pub fn compose(
     email: &Email,
     message: &Notification,
@@ -50,7 +51,7 @@ pub fn compose(
     let host = &*HOST;
     let thread = digest(&message.group_key());
     let now = UNIX_EPOCH + Duration::from_millis(Time::new(now_ms).milliseconds().unsigned_abs());
-    // The session reports each invalid recipient by itself.
+    // Skip invalid recipients here. The SMTP session reports each of them.
     let to = email.to.iter().filter_map(|to| address(to).ok());
     let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
     let from = mailboxes(&own["from"]).and_then(Mailboxes::into_single);
@@ -62,7 +63,7 @@ pub fn compose(
         .subject(subject(&title))
         .date(now)
         .message_id(Some(format!("<{thread}.{now_ms}@{host}>")))
-        // Mail programs show the messages about a group as one conversation.
+        // A shared `References` header makes mail clients thread a group's messages.
         .references(format!("<{thread}@{host}>"))
         .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()))
         .header(header::MIME_VERSION_1_0);
@@ -73,7 +74,7 @@ pub fn compose(
         mail = match (name.to_ascii_lowercase().as_str(), mailboxes(value), other) {
             ("from", Some(all), _) => mail.header(header::From::from(all)),
             ("to", Some(all), _) => mail.header(header::To::from(all)),
-            // lettre builds no mail unless these two are addresses.
+            // Ignore an invalid `From` or `To`, with which lettre would not build the mail.
             ("from" | "to", ..) | (.., None) => mail,
             (.., Some((name, text))) => mail.raw_header(HeaderValue::new(name, subject(text))),
         };
@@ -99,8 +100,8 @@ pub fn address(text: &str) -> Result<Address, String> {
     parsed.map_err(|error| format!("{text} is not a valid address ({error})"))
 }
 
-/// lettre encodes only words that are not ASCII. A zero-width space has it encode those that a mail
-/// program would take for encoded words.
+/// Sanitises text for a mail header. lettre encodes only non-ASCII words, so a zero-width space is
+/// inserted into `=?` to force encoding of text that a client would decode as an encoded word.
 fn subject(title: &str) -> String {
     let line = truncated(title.trim(), LINE_BYTES_MAX).replace(char::is_control, " ");
     line.replace("=?", "=\u{200b}?")

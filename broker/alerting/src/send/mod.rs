@@ -21,8 +21,8 @@ pub use attempt::{Attempt, Progress, doubtful, refused};
 use super::notification::Notification;
 use super::receivers::Target;
 
-/// Makes one attempt. `now_ms` is the time at which the alerts were as the message says. `progress`
-/// has the parts that earlier attempts have delivered, and gets those of this one.
+/// Makes one delivery attempt. `now_ms` is the time of the alert states in `message`. `progress`
+/// holds the parts that earlier attempts delivered, and is updated with those of this one.
 pub async fn send(
     target: &Target,
     message: &Notification,
@@ -42,7 +42,7 @@ pub async fn send(
             batches::post_all(endpoint, &message.alerts, format, progress).await
         }
         Target::Alertmanager(endpoint) => {
-            // It needs all alerts in every attempt, or they expire.
+            // Resend all alerts in every attempt, or Alertmanager lets them expire.
             *progress = Progress::default();
             let format = formats::alertmanager(message, now_ms);
             batches::post_all(endpoint, &message.alerts, format, progress).await
@@ -58,7 +58,7 @@ pub async fn send(
                 return refused("the template of its key fails or is empty for these alerts")
                     .into();
             }
-            // PagerDuty ignores the end of an incident that it does not have.
+            // Trigger an unnotified incident first, as PagerDuty ignores resolving an unknown one.
             if !message.is_firing() && message.has_unnotified() {
                 let body = formats::pagerduty_trigger(message, &pagerduty.routing_key);
                 let posted = post::post_json(&pagerduty.endpoint, body.to_string()).await;

@@ -15,7 +15,7 @@ use crate::receivers::Endpoint;
 use crate::state::Failure;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
-/// The pause after a 429 that does not say how long to wait.
+/// The retry delay after a 429 response without a valid `Retry-After` header.
 const RETRY_AFTER_MS_DEFAULT: i64 = 30_000;
 
 pub struct Posted {
@@ -24,7 +24,7 @@ pub struct Posted {
     pub attempt: Attempt,
 }
 
-/// Any status but one of success is a failure.
+/// Posts a JSON body to the endpoint. Any status other than 2xx is a failure.
 pub async fn post_json(endpoint: &Endpoint, body: String) -> Posted {
     let deadline = Instant::now() + TIME_MAX;
     let sent = timeout_at(deadline, send(endpoint, body)).await;
@@ -78,7 +78,8 @@ async fn interpret(endpoint: &Endpoint, response: Response, deadline: Instant) -
     attempt
 }
 
-/// The header has a number of seconds or a date (RFC 9110, section 10.2.3).
+/// Returns the retry delay for a 429 or 503 response. `header` is its `Retry-After`, which holds a
+/// number of seconds or a date (RFC 9110, section 10.2.3).
 fn retry_after_ms(status: StatusCode, header: Option<&str>, now_ms: i64) -> Option<i64> {
     let named = header.map(str::trim).and_then(|text| {
         if let Ok(seconds) = text.parse::<f64>() {

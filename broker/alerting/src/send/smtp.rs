@@ -1,5 +1,5 @@
-//! Hands an e-mail to a mail server. lettre's transport fails a mail for all recipients if one is
-//! refused, so this drives its connection and keeps track of each recipient.
+//! Sends an e-mail over SMTP. lettre's transport fails a mail for all recipients if one is
+//! rejected, so this module drives lettre's connection directly and tracks each recipient.
 
 use std::time::Duration;
 
@@ -24,18 +24,18 @@ use crate::receivers::Email;
 use crate::state::Failure;
 
 const MECHANISMS: &[Mechanism] = &[Mechanism::Plain, Mechanism::Login];
-/// The reply to QUIT changes nothing, and some servers send none.
+/// The timeout for QUIT. It is short because the reply is irrelevant, and some servers send none.
 const QUIT_TIME_MAX: Duration = Duration::from_secs(1);
 /// The time limit for STARTTLS and its handshake, which leaves time for a fallback.
 const STARTTLS_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// What the server has said to each address.
+/// The server's verdict on each recipient address.
 #[derive(Default)]
 struct Recipients<'e> {
     accepted: Vec<&'e str>,
-    /// The reasons of those that are worth a retry (4xx).
+    /// The errors of temporarily rejected recipients (4xx), which are retried.
     deferred: Vec<String>,
-    /// The reasons of those that are not (5xx).
+    /// The errors of permanently rejected recipients (5xx).
     rejected: Vec<String>,
 }
 
@@ -58,7 +58,7 @@ pub async fn send(
     if pending.is_empty() {
         return Attempt::delivered();
     }
-    // Alertmanager logs in only where the server offers that.
+    // For an `alertmanager.yml`, log in only if the server offers AUTH, as Alertmanager does.
     let needs_login = own.is_null();
     let recipients = match transfer(&email, &pending, &mail, needs_login).await {
         Ok(recipients) => recipients,
@@ -78,7 +78,7 @@ pub async fn send(
     attempt
 }
 
-/// Runs one session. If it succeeds, the server has the mail for the accepted recipients.
+/// Runs one SMTP session. On success, the server has taken the mail for the accepted recipients.
 async fn transfer<'e>(
     email: &Email,
     to: &[&'e str],
@@ -115,7 +115,7 @@ async fn transfer<'e>(
     Ok(recipients)
 }
 
-/// Connects, with TLS if that is possible. Otherwise it also returns why there is none.
+/// Connects to the mail server, with TLS if possible. Without TLS, also returns the reason.
 async fn connect(email: &Email) -> Result<(Connection, Option<String>), String> {
     let socket = web::connect(&email.host, email.port).await?;
     if email.implicit_tls {
@@ -131,7 +131,7 @@ async fn connect(email: &Email) -> Result<(Connection, Option<String>), String> 
     }
     let securing = async move {
         plain.command(Starttls).await.map_err(reason)?;
-        // This discards what was received before TLS, which could be from anybody.
+        // Discard any input buffered before the handshake, which an attacker could have injected.
         drop(plain);
         email.trust.secure(&email.host, for_tls).await
     };
@@ -152,14 +152,14 @@ async fn connect(email: &Email) -> Result<(Connection, Option<String>), String> 
     Ok((greet(email, stream).await?, cause))
 }
 
-/// Two handles of one socket. lettre does not give its handle back.
+/// Duplicates a socket for use after STARTTLS, because lettre does not return its handle.
 fn duplicate(socket: TcpStream) -> std::io::Result<(TcpStream, TcpStream)> {
     let socket = socket.into_std()?;
     let copy = socket.try_clone()?;
     Ok((TcpStream::from_std(socket)?, TcpStream::from_std(copy)?))
 }
 
-/// Fails unless the session may go on without TLS, which is missing for this `cause`.
+/// Fails if `require_tls` is set. `cause` is the reason why TLS is unavailable.
 fn allow_plain(email: &Email, cause: &str) -> Result<(), String> {
     match email.require_tls {
         true => Err(format!(
@@ -202,7 +202,7 @@ async fn log_in(
     Ok(connection)
 }
 
-/// Names the sender and the recipients, and announces the mail if any of them is accepted.
+/// Sends `MAIL FROM` and each `RCPT TO`, and then `DATA` if any recipient was accepted.
 async fn send_envelope<'e>(
     connection: &mut Connection,
     email: &Email,

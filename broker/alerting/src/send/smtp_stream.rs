@@ -14,14 +14,14 @@ use lettre::transport::smtp::client::AsyncTokioStream;
 use streamgauge_transport::tls::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The most that a server may send in one session.
+/// The maximum number of bytes that a server may send in one session.
 const SESSION_BYTES_MAX: usize = 1 << 20;
 const CODE_DIGITS: usize = 3;
 
 #[derive(Debug)]
 pub struct SmtpStream {
     stream: Stream,
-    /// What the client reads next.
+    /// Received bytes that the client has not read yet.
     unread: VecDeque<u8>,
     line_bytes: usize,
     session_bytes: usize,
@@ -37,7 +37,8 @@ impl SmtpStream {
         }
     }
 
-    /// A server does not greet again after STARTTLS, but a new client waits for that.
+    /// Wraps a stream after STARTTLS, and injects a greeting. A new lettre client waits for one,
+    /// but the server does not send it again.
     pub fn after_starttls(stream: Stream) -> SmtpStream {
         SmtpStream {
             unread: VecDeque::from(*b"220 TLS\r\n"),
@@ -45,7 +46,8 @@ impl SmtpStream {
         }
     }
 
-    /// lettre needs a space after the code, even without a text, and UTF-8.
+    /// Buffers a received byte in a form that lettre can parse: adds a space after a reply code
+    /// without text, and replaces non-ASCII bytes, which may be invalid UTF-8.
     fn take_in(&mut self, byte: u8) {
         if byte == b'\r' && self.line_bytes == CODE_DIGITS {
             self.unread.push_back(b' ');
@@ -63,7 +65,7 @@ impl SmtpStream {
 
 impl AsyncTokioStream for SmtpStream {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
-        // Only lettre's own TLS would need it.
+        // Only lettre's own TLS, which is not used, needs the peer address.
         Err(io::ErrorKind::Unsupported.into())
     }
 }

@@ -1,6 +1,6 @@
 //! An Adaptive Card for a Workflows webhook of Microsoft Teams.
 //!
-//! A `TextBlock` is rendered as Markdown. All texts are `TextRun`s instead, which are not.
+//! All text uses `TextRun` elements, because Teams would render a `TextBlock` as Markdown.
 
 use serde_json::{Value, json};
 
@@ -10,9 +10,9 @@ use crate::alert::bounds::truncated;
 use crate::notification::Notification;
 use crate::template::{as_text, runbook};
 
-/// No more alerts are added to a card that would then be larger. Teams accepts 28 KB.
+/// The size limit for adding more alerts to a card. Teams accepts up to 28 KB.
 const ALERTS_BYTES_MAX: usize = 18_000;
-/// Further lines of an alert's templated text are joined to the last one.
+/// The maximum paragraphs in a templated text. Further lines are joined to the last one.
 const LINES_MAX: usize = 20;
 
 pub fn card(message: &Notification) -> Value {
@@ -33,7 +33,7 @@ pub fn card(message: &Notification) -> Value {
         "msteams": { "width": "full" },
         "body": body,
     });
-    // A broker without an HTTP listener has no page to open.
+    // A broker without an HTTP listener has no web UI to link to.
     if !message.external_url.is_empty() {
         content["actions"] =
             json!([{ "type": "Action.OpenUrl", "title": "Open", "url": message.link() }]);
@@ -48,7 +48,7 @@ pub fn card(message: &Notification) -> Value {
     })
 }
 
-/// An entry for each alert that has room.
+/// Builds a card element for each alert, up to the count and size limits.
 fn entries(message: &Notification) -> Vec<Value> {
     let (mut body, mut bytes) = (Vec::new(), 0);
     for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {
@@ -62,7 +62,7 @@ fn entries(message: &Notification) -> Vec<Value> {
             }
         };
         let url = runbook(&alert.change).filter(|url| url.len() <= LINE_BYTES_MAX);
-        // The card's own button opens a message's only alert.
+        // A single alert needs no link of its own, because the card's button opens it.
         let view = Some(message.link_of(alert));
         let view = view.filter(|url| !url.is_empty() && message.alerts.len() > 1);
         for (text, url) in [("Runbook", url), ("Open", view)] {
@@ -89,7 +89,7 @@ fn paragraphs(text: &str) -> Vec<Value> {
 }
 
 fn paragraph(text: &str, mut run: Value) -> Value {
-    // Even a `TextRun` evaluates `{{DATE(…)}}`, unless a zero-width space interrupts it.
+    // Break up `{{` with zero-width spaces, because even a `TextRun` evaluates `{{DATE(…)}}`.
     let text = text.replace(char::is_control, " ");
     run["text"] = json!(text.replace("{{", "{\u{200b}{\u{200b}"));
     run["type"] = json!("TextRun");

@@ -1,10 +1,10 @@
-//! Decides whether there is room for a new alert, of a rule or posted, and remembers those for
-//! which there was none.
+//! Admission control for new alerts, whether from rules or posted. Also tracks rejected alerts.
 //!
-//! Up to [`SHARED`], every alert is admitted. Beyond that lies a reserve, of which a name gets only
-//! a share of what is still free. So the noisy names get nothing, and each further one leaves room
-//! for the next. An alert topic, or the posted alerts together, cannot take the whole reserve with
-//! many names either. No alert is evicted, since its receivers wait for its end.
+//! Up to [`SHARED`], every alert is admitted. Beyond that is a reserve, in which each alert name
+//! may use only a fraction of the remaining capacity. So noisy names get none of it, and each
+//! further name leaves capacity for the next. One alert topic, or the posted alerts together,
+//! cannot exhaust the reserve with many names either. No alert is evicted, since its receivers
+//! expect its resolution.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,15 @@ use crate::built_in::findings::LeftOut;
 use crate::footprint;
 use crate::records::Alert;
 
-/// The most alerts that are kept whatever their names. An alert takes about 2 KiB.
+/// The number of alerts that are admitted regardless of name. An alert takes about 2 KiB.
 pub const ALERTS_MAX: usize = if cfg!(test) { 50 } else { 20_000 };
 /// Once the alerts take this much memory, further changes are kept without their details.
 pub(super) const DETAILED_BYTES_MAX: usize = if cfg!(test) { 128 << 10 } else { 48 << 20 };
-/// The number of alerts, and their bytes. The reserve is a quarter on top.
+/// The alert count and bytes up to which all alerts are admitted. The reserve adds a quarter.
 const SHARED: Usage = [ALERTS_MAX, 2 * DETAILED_BYTES_MAX];
-/// A name may have one part in so many of the free room.
+/// In the reserve, one alert name may use `1 / PARTS` of the remaining capacity.
 const PARTS: usize = 8;
-/// Further alerts that are left out are not counted.
+/// The maximum number of rejected alerts to track. Further ones are not counted.
 const LEFT_OUT_MAX: usize = 5 * ALERTS_MAX;
 const NAME_BYTES_MAX: usize = 100;
 
@@ -34,9 +34,9 @@ type Usage = [usize; 2];
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     total: Usage,
-    /// By alert topic and name; `None` has the sum of the topic.
+    /// The usage per alert topic and alert name. The name `None` holds the topic's total.
     usages: BTreeMap<(Uuid, Option<String>), Usage>,
-    /// A new leader learns of these when they are repeated.
+    /// The rejected alerts. They are not persisted, so a new leader counts them when they repeat.
     left_out: BTreeMap<AlertId, Refused>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Admission {
 struct Refused {
     topic_id: Uuid,
     name: String,
-    /// By then the alert is repeated, unless it is over.
+    /// When this entry expires. An alert that is still active will have been repeated by then.
     until_ms: i64,
 }
 
@@ -103,12 +103,12 @@ impl Admission {
         }
     }
 
-    /// Notes the end of an alert that may have been left out.
+    /// Stops counting a resolved alert as rejected, if it was.
     pub fn end(&mut self, id: AlertId) {
         self.left_out.remove(&id);
     }
 
-    /// Forgets the alerts that were not repeated, and those of other topics.
+    /// Forgets rejected alerts that have expired, or whose topic fails `is_there`.
     pub fn keep_left_out(&mut self, now_ms: i64, is_there: impl Fn(&Uuid) -> bool) {
         self.left_out
             .retain(|_, it| now_ms < it.until_ms && is_there(&it.topic_id));

@@ -1,7 +1,7 @@
-//! Ends alerts that no data will end, such as that on the silence of a retired host.
+//! Manually resolves alerts that no data will resolve, such as a retired host's no-data alert.
 //!
-//! The rule knows nothing of this, and repeats such an alert for a while. So a dismissal is kept
-//! until the group has a result again.
+//! The rule is unaware of a dismissal, and keeps repeating the alert for a while. So the dismissal
+//! is retained until the alert's group has a result again.
 
 use std::sync::Arc;
 
@@ -14,12 +14,12 @@ use crate::records::{Alert, Record};
 use crate::silence::Matched;
 use crate::{built_in, footprint, posted};
 
-/// A dismissal is kept this long after the last repetition. Windows of a month repeat that rarely.
+/// How long a dismissal is kept after the alert's last repeat. It covers month-long windows.
 const KEPT_MS: i64 = 35 * 86_400_000;
 const NAME_BYTES_MAX: usize = 200;
 
 impl Alert {
-    /// Only the alerts of rules can: the others would be raised again at once.
+    /// True only for firing alerts of rules, as other alerts would be raised again at once.
     pub(crate) fn can_be_dismissed(&self) -> bool {
         ![built_in::TOPIC_ID, posted::TOPIC_ID].contains(&self.topic_id)
             && !is_about_rule(&self.change)
@@ -28,7 +28,7 @@ impl Alert {
 }
 
 impl State {
-    /// Returns the alerts that have ended.
+    /// Resolves the dismissible alerts that match `matchers`, and returns them.
     pub(crate) fn dismiss(
         &mut self,
         matchers: &[Matcher],
@@ -60,7 +60,7 @@ impl State {
         (step, matched)
     }
 
-    /// True if the change only repeats a dismissed alert. Any other one ends the dismissal.
+    /// Returns true if the change only repeats a dismissed alert. Other changes end the dismissal.
     pub(super) fn stays_dismissed(
         &mut self,
         topic: &str,

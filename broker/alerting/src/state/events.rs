@@ -1,5 +1,5 @@
-//! Takes events into the state. Each is kept like an alert that is over, until its receivers have
-//! had it. A group keeps only the first ones of a flood, and counts the rest.
+//! Adds events to the notifier's state. Each is stored like a resolved alert until it has been
+//! delivered. In a flood, a group stores only the first events and counts the rest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::incident::Past;
 use crate::policy::{Manner, RESOLVED_KEPT_MS};
 use crate::records::{Alert, GroupKey, Record};
 
-/// The events that a message shows, unless attempts have failed before it.
+/// The maximum number of events listed in a message. After failed attempts, it can list more.
 pub(super) const EXAMPLES_MAX: usize = if cfg!(test) { 3 } else { 100 };
 
 impl State {
@@ -48,7 +48,8 @@ impl State {
                     .or_insert_with(|| stored.map(|it| it.notified.clone()).unwrap_or_default());
                 let is_full = notified.unnotified.len() >= EXAMPLES_MAX
                     || notified.maybe.len() >= 2 * EXAMPLES_MAX;
-                // A count needs an example to go with that no attempt has had.
+                // Only count the event if the group has an unsent event, whose message carries the
+                // count.
                 if (is_full || !has_room) && !notified.unnotified.is_empty() {
                     notified.left_out += 1;
                     continue;

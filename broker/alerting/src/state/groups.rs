@@ -1,4 +1,4 @@
-//! Keeps each group up to date: its members, what its receiver awaits, and when it is due.
+//! Maintains each alert group: its members, the resolutions to send, and when it is next due.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::records::{GroupKey, Record};
 use crate::silence::{self, Hush};
 
 impl State {
-    /// The groups whose receivers have to hear when the alert is over.
+    /// Returns the groups whose receivers must be notified when the alert resolves.
     pub(crate) fn awaiting(&self, id: AlertId) -> impl Iterator<Item = &GroupKey> {
         self.awaited_by
             .get(&id)
@@ -23,7 +23,7 @@ impl State {
             .map(Arc::as_ref)
     }
 
-    /// Called before `next` replaces what a group's receiver knows.
+    /// Updates the `awaited_by` index. Call this before `next` replaces the group's `notified`.
     pub(super) fn index_awaited(&mut self, key: &GroupKey, next: &NotifiedAlerts) {
         let nothing = NotifiedAlerts::default();
         let before = self
@@ -51,8 +51,8 @@ impl State {
         }
     }
 
-    /// In the order of their ids. An alert that has left the group is a member again once it no
-    /// longer fires, so that the receiver hears of its end.
+    /// Returns the group's members, sorted by id. An alert that has left the group is included
+    /// again once it stops firing, so that the receiver is notified of its resolution.
     pub(super) fn members(&self, group: &Group, manner: Manner, now_ms: i64) -> Vec<Member> {
         let awaited = group.notified.firing.union(&group.notified.maybe);
         let former: BTreeSet<AlertId> = awaited
@@ -75,12 +75,13 @@ impl State {
             if alert.change.is_event && manner == Manner::Refreshed {
                 member.is_firing = now_ms < alert.changed_at + HELD_MS;
             }
-            // As in Alertmanager, `group_wait` counts from the start that the sender states.
+            // As in Alertmanager, `group_wait` counts from the start time that the sender posted.
             if member.is_firing && manner == Manner::Messages && is_posted(&alert.change) {
                 member.changed_at = alert.change.began_at().milliseconds();
             }
             match (self.inhibitions.targets.get(id).copied(), member.hush) {
-                // An Alertmanager would resolve an alert that it has and no longer gets.
+                // Ignore inhibition for an alert that an Alertmanager already has, because it would
+                // resolve the alert without refreshes.
                 _ if manner == Manner::Refreshed && group.notified.awaits_end(*id) => {}
                 (Some(Inhibited::Since { since_ms, .. }), hush) => {
                     let since = match hush {
@@ -102,7 +103,7 @@ impl State {
         members.collect()
     }
 
-    /// Finds out when the groups that have changed are due, and drops what is no longer needed.
+    /// Recomputes the due times of changed groups, and removes alerts that are no longer needed.
     pub(super) fn look_at_changed(&mut self, now_ms: i64, step: &mut Step) {
         loop {
             if let Some(key) = self.changed.pop_first() {
@@ -113,15 +114,16 @@ impl State {
                 return;
             };
             let is_done = |alert| !self.is_kept(id, alert, now_ms);
-            // A receiver that is missing from the file may come back.
+            // Keep an awaited alert even if its receiver is not configured, as it may be added
+            // back.
             if !self.awaited_by.contains_key(&id) && self.alerts.get(&id).is_some_and(is_done) {
                 self.write(Record::Alert(id, None), step);
             }
         }
     }
 
-    /// A time in the future is from a fast clock, this broker's or an earlier leader's. The group's
-    /// intervals would otherwise begin only then.
+    /// Clamps a group's future timestamps to `now_ms`. They come from a fast clock on this broker
+    /// or an earlier leader, and would delay the start of the group's intervals.
     fn clamp_times(&mut self, key: &GroupKey, now_ms: i64) {
         let Some(Group {
             members, notified, ..
@@ -141,7 +143,7 @@ impl State {
     fn look_at(&mut self, key: GroupKey, now_ms: i64, step: &mut Step) {
         self.clamp_times(&key, now_ms);
         let (Some(group), Some(mut policy)) = (self.groups.get(&key), self.policy_of(&key)) else {
-            // The receiver may come back.
+            // The receiver is not configured. Keep the group unscheduled, in case it is added back.
             if let Some(group) = self.groups.get_mut(&key) {
                 group.due_at = NEVER;
             }
@@ -169,13 +171,14 @@ impl State {
         });
         let done: Vec<AlertId> = done.collect();
         if !done.is_empty() {
-            // This changes the group, so that it is looked at again.
+            // These removals mark the group as changed, so it is evaluated again.
             for id in done {
                 self.write(Record::Alert(id, None), step);
             }
             return;
         }
-        // After an outage, posted alerts may be long over. A repetition waits for their sender.
+        // Suspend repeats until the sender confirms a posted alert, because after an outage it may
+        // have resolved long ago.
         let mut firing = members.iter().filter(|it| it.is_firing);
         if firing.all(|it| self.is_unconfirmed(it.id, now_ms)) {
             policy.repeat_interval_ms = NEVER.saturating_sub(group.notified.at);

@@ -1,4 +1,4 @@
-//! Takes the changes of alerts into the state, within its bounds.
+//! Applies alert state changes to the notifier's state, subject to its memory limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use crate::policy::{Manner, RESOLVED_KEPT_MS};
 use crate::posted;
 use crate::records::{Alert, GroupKey, Place, Record};
 
-/// A rule repeats its alerts each hour, at the end of a window.
+/// The time within which a rule repeats an active alert: it does so hourly, at a window end.
 const REPEATED_WITHIN_MS: i64 = 2 * 3_600_000;
 
-/// The label of an alert that would otherwise have the labels of one in another topic.
+/// The label added to an alert whose labels would otherwise equal those of one in another topic.
 const ALERT_TOPIC: &str = "alert_topic";
 
-/// The last change of each alert in one read, and the end of its longest new incident.
+/// For each alert in one read: its last change, and the change that ends its longest new incident.
 pub(super) type Latest = BTreeMap<AlertId, (Change, Option<Change>)>;
 
 impl State {
@@ -59,11 +59,11 @@ impl State {
             let changed_at = match before {
                 _ if ended.is_some() && !is_firing => now_ms,
                 Some(before) if before.change.state.is_firing() == is_firing => before.changed_at,
-                // An alert that has never fired has ceased to do so long ago.
+                // An alert that has never fired is treated as having stopped firing long ago.
                 None if !is_firing => 0,
                 _ => now_ms,
             };
-            // Receivers tell alerts apart by their labels alone.
+            // Receivers identify alerts by labels alone, so a clash needs the `ALERT_TOPIC` label.
             let is_namesake = match before {
                 _ if [built_in::TOPIC_ID, posted::TOPIC_ID].contains(&topic_id) => false,
                 Some(before) => before.change.label(ALERT_TOPIC) == Some(topic),
@@ -99,8 +99,8 @@ impl State {
         }
     }
 
-    /// Of several changes that are read together, only the last counts for each alert, and the end
-    /// of its longest new incident.
+    /// Reduces changes that were read together to each alert's last change, and the change that
+    /// ends its longest new incident.
     fn latest(&self, topic: &str, changes: Vec<Change>, times: (Option<Past>, i64)) -> Latest {
         let mut latest = Latest::new();
         for change in changes {
@@ -120,7 +120,7 @@ impl State {
         latest
     }
 
-    /// Queues an incident for the receivers that would have heard of it live, and have not.
+    /// Queues a finished incident for the receivers that would have been notified in real time.
     fn note_incident(
         &mut self,
         id: AlertId,
@@ -140,8 +140,9 @@ impl State {
             }
             let notified = self.groups.get(&key).map(|group| &group.notified);
             if policy.manner == Manner::Refreshed {
-                // An Alertmanager gets an alert at once, but drops one that ends within group_wait.
-                // That is right only if as little event time has passed.
+                // An Alertmanager gets an alert at once, but drops it if it ends within
+                // `group_wait`. That is correct only if the incident was equally short in event
+                // time.
                 let is_as_if_live = self.alerts.get(&id).is_some_and(|alert| {
                     let sent_end_ms = alert.change.window_end.milliseconds();
                     alert.change.state.is_firing()
@@ -177,7 +178,7 @@ impl State {
         }
     }
 
-    /// The alert that a change belongs to, and the change with that alert's labels.
+    /// Returns the id of a change's alert. For a legacy id, the change gets the stored labels.
     fn identify(&self, topic: &str, mut change: Change) -> (AlertId, Change) {
         let id = AlertId::new(topic, &change);
         let legacy = self.legacy_ids.find(topic, &change);
@@ -190,7 +191,7 @@ impl State {
         (*legacy_id, change)
     }
 
-    /// Whether the alert goes on, or its resolution is still to be notified.
+    /// Whether the alert must be kept: it is active, or its resolution has yet to be notified.
     pub(super) fn is_kept(&self, id: AlertId, alert: &Alert, now_ms: i64) -> bool {
         let has = |key: &GroupKey, manner| self.manner(key) == Some(manner);
         let is_refreshed = || {

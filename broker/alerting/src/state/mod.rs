@@ -1,13 +1,12 @@
-//! What the notifier knows, and how it decides whom to notify of what.
+//! The notifier's state machine, which decides which notifications to send to which receivers.
 //!
-//! [`State::step`] takes an event and gives records for the log and messages to send. It changes
-//! the state only through these records ([`State::apply`]), so that reading them back from the log
-//! leads to the same state. A message may leave once the records beside it are committed. So a
-//! broker that no longer leads, and does not know it yet, sends none.
+//! [`State::step`] takes an event and returns records for the log and messages to send. It changes
+//! the state only through these records ([`State::apply`]), so that replaying the log restores the
+//! same state. A message may be sent only after its step's records are committed, so a deposed
+//! leader that is unaware of it sends none.
 //!
-//! No message waits in a queue. A message is put together when it is due, from what is true at that
-//! moment, and again for each attempt. Each receiver takes only some at a time, and does not hold
-//! up others.
+//! Messages are not queued. Each is built from the current state when it is due, and again for each
+//! retry. Concurrent messages are limited per receiver, so one receiver cannot block others.
 
 mod admission;
 mod dismissals;
@@ -41,41 +40,42 @@ use admission::{Admission, DETAILED_BYTES_MAX};
 use postings::Postings;
 use routes::Inhibitions;
 
-/// After a change of leader, nothing is sent until the alert topics have been read to their end:
-/// some alerts may be over. If a topic cannot be read, the others do not wait longer than this.
+/// A new leader sends nothing until it has read the alert topics to their end, as some alerts may
+/// have resolved. This is the maximum wait, in case a topic cannot be read.
 const CATCH_UP_MS_MAX: i64 = 30_000;
 
-/// The receivers that the configuration names.
+/// The policy of each configured receiver, by name.
 pub type Policies = BTreeMap<String, Policy>;
 
 #[derive(Debug)]
 pub enum Event {
-    /// What was read from an alert topic.
+    /// Alert state changes that were read from an alert topic.
     Read {
         topic: String,
         place: Place,
         next_offset: i64,
-        /// What ended before this time is history, unless that [is over](Event::Backfilled).
+        /// Incidents that ended before this time are historical, until the backfill
+        /// [ends](Event::Backfilled).
         history_to_ms: Option<i64>,
-        /// The least event time of the records that are not history.
+        /// The minimum event time of the source records that arrived during the backfill.
         arrived_from_ms: Option<i64>,
         changes: Vec<Change>,
     },
-    /// A change that the notifier has decided itself. Its alert topic may have it too.
+    /// A change that the notifier has raised itself. It may also appear in its alert topic.
     Raised {
         topic: String,
         topic_id: Uuid,
         change: Box<Change>,
     },
-    /// An alert topic has been read past the history that ends at this time.
+    /// An alert topic has been read past the backfill whose history ends at this time.
     Backfilled(Uuid, i64),
     /// All alert topics have been read to their end.
     CaughtUp,
-    /// The alert topics that there are. Alerts of others are over.
+    /// The ids of all existing alert topics. The alerts of any other topic are resolved.
     Topics(BTreeSet<Uuid>),
     Policies(Arc<Policies>),
     Sent(Outcome),
-    /// Like [`Event::Sent`], with what else the receiver has said.
+    /// Like [`Event::Sent`], with extra feedback from the receiver, such as a retry delay.
     Attempted(Outcome, Feedback),
     /// A test notification has reached this receiver.
     TestPassed(String),
@@ -85,7 +85,7 @@ pub enum Event {
     Tick,
 }
 
-/// What follows from an event.
+/// The output of one step: records to append to the log, and messages to send.
 #[derive(Debug, Default)]
 pub struct Step {
     pub records: Vec<Record>,
@@ -96,24 +96,24 @@ pub struct Step {
 #[derive(Debug, Clone)]
 pub struct Delivery {
     pub group: GroupKey,
-    /// Names the attempt.
+    /// The time of the attempt, which also identifies it.
     pub tried_at: i64,
     pub content: Content,
-    /// The firing ones come first.
+    /// The alerts to report, with firing alerts first.
     pub alerts: Vec<Reported>,
     pub generator_urls: GeneratorUrls,
 }
 
-/// The alerts of a message, each list in order.
+/// The ids of the alerts in a message. Each list is sorted.
 #[derive(Debug, Clone, Default)]
 pub struct Content {
     pub firing: Vec<AlertId>,
     pub over: Vec<AlertId>,
-    /// Of the firing ones, those of which the receiver can know from no earlier attempt.
+    /// The alerts in `firing` that no earlier attempt can have delivered.
     pub new: Vec<AlertId>,
-    /// Of those that are over, the ones that the receiver surely took for firing before.
+    /// The alerts in `over` that were definitely delivered as firing before.
     pub known: Vec<AlertId>,
-    /// The events that the message only counts.
+    /// The number of events that the message counts but does not list.
     pub left_out: usize,
 }
 
@@ -123,7 +123,7 @@ pub struct Reported {
     pub is_firing: bool,
 }
 
-/// What became of a [`Delivery`].
+/// The result of a [`Delivery`].
 #[derive(Debug)]
 pub struct Outcome {
     pub group: GroupKey,
@@ -132,15 +132,15 @@ pub struct Outcome {
     pub result: Result<(), Failure>,
 }
 
-/// Why a message did not arrive, or seems not to have.
+/// A failed or unconfirmed delivery attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub reason: String,
-    /// Whether the receiver may have taken the message all the same.
+    /// Whether the message may have been delivered despite the error.
     pub is_doubtful: bool,
 }
 
-/// The alerts that share messages to one receiver.
+/// A group of alerts that are sent to one receiver in the same messages.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     members: BTreeSet<AlertId>,
@@ -148,7 +148,7 @@ pub(super) struct Group {
     pub(super) due_at: i64,
 }
 
-/// See the top of this file. All times are in milliseconds since the epoch.
+/// The notifier's state machine. All times are in milliseconds since the epoch.
 #[derive(Debug)]
 pub struct State {
     pub(super) policies: Arc<Policies>,
@@ -157,42 +157,44 @@ pub struct State {
     inhibitions: Inhibitions,
     pub(super) alerts: BTreeMap<AlertId, Alert>,
     pub(super) admission: Admission,
-    /// Whether the log has said that alerts lose their details.
+    /// Whether the warning that alerts lose their details has been logged.
     has_shortened: bool,
     legacy_ids: LegacyIds,
     postings: Postings,
-    /// The changes that no alert topic has, and that the history has yet to get, with their topics.
+    /// Changes that are in no alert topic and have yet to be added to the history, with their
+    /// topics.
     pub(super) own_changes: Vec<(String, Arc<Change>)>,
     /// How many alerts have each fingerprint.
     fingerprints: BTreeMap<String, usize>,
     dismissed: BTreeMap<AlertId, Alert>,
     pub(super) backfilled: BTreeMap<Uuid, i64>,
-    /// The ends of unnotified incidents, because their alerts may change again before the message.
+    /// The change that ended each unnotified incident, as its alert may change again before
+    /// sending.
     incidents: BTreeMap<AlertId, Change>,
-    /// The same for Alertmanagers; see [`incident::HELD_MS`].
+    /// Unnotified incidents that Alertmanagers get as firing, for [`incident::HELD_MS`].
     held_incidents: BTreeMap<AlertId, Arc<Change>>,
     pub(super) silences: BTreeMap<u64, Silence>,
-    /// The groups know of the silences that began up to this time.
+    /// Silences that began up to this time have been applied to the groups.
     silences_begun_to: i64,
     pub(super) groups: BTreeMap<GroupKey, Group>,
-    /// The groups whose receivers have to hear when an alert is over. The alert may have left such
-    /// a group, because its rule or the routes have changed.
+    /// For each alert, the groups whose receivers must be notified when it resolves. The alert may
+    /// have left such a group, because its rule or the routes have changed.
     awaited_by: BTreeMap<AlertId, Vec<Arc<GroupKey>>>,
-    /// Alerts that may be over and in no group, so that no group would drop them.
+    /// Alerts to check for removal, because they may be resolved and in no group that removes them.
     strays: BTreeSet<AlertId>,
     pub(super) sent: BTreeMap<String, i64>,
     pub(super) receiver_states: BTreeMap<String, ReceiverState>,
     positions: BTreeMap<Place, i64>,
-    /// The messages under way, each with the time of the attempt.
+    /// The in-flight message of each group, with the time of the attempt.
     sending: BTreeMap<GroupKey, i64>,
-    /// Groups that have changed since they were last looked at.
+    /// Groups that have changed since their due time was last computed.
     changed: BTreeSet<GroupKey>,
-    /// Nothing is sent before that time.
+    /// No messages are sent before this time, while a new leader catches up.
     held_until: i64,
     next_due: i64,
-    /// Receivers that are not configured, and have been reported in the log.
+    /// The unconfigured receivers for which a warning has been logged.
     reported: BTreeSet<String>,
-    /// Set while the broker's clock is in doubt.
+    /// Prevents the deletion of expired silences while the broker's clock may be wrong.
     pub(super) keeps_silences: bool,
 }
 
@@ -234,7 +236,7 @@ impl State {
         }
     }
 
-    /// Called once the log has been read.
+    /// Prepares a new leader's state. Call this once after replaying the log.
     pub fn begin(&mut self, now_ms: i64) {
         self.held_until = now_ms + CATCH_UP_MS_MAX;
         self.next_due = self.held_until;
@@ -252,12 +254,12 @@ impl State {
         self.next_due
     }
 
-    /// The offsets from which the alert topics are to be read on.
+    /// The offset at which reading resumes in each alert topic partition.
     pub fn positions(&self) -> &BTreeMap<Place, i64> {
         &self.positions
     }
 
-    /// Applies a record: one that was just decided, or one from the log.
+    /// Applies a record to the state, either from the current step or during log replay.
     pub fn apply(&mut self, record: Record) {
         match record {
             Record::Alert(id, alert) => {
@@ -318,7 +320,7 @@ impl State {
         }
     }
 
-    /// Goes on with another receivers file.
+    /// Switches to the policies and routing of a changed receivers file.
     pub(crate) fn reload(
         &mut self,
         policies: Policies,
@@ -366,7 +368,7 @@ impl State {
             }
             Event::CaughtUp => {
                 self.held_until = i64::MIN;
-                // The history has just got these alerts as firing.
+                // Add the dismissals to the history, which has just reread these alerts as firing.
                 (self.own_changes).extend(self.dismissed.values().map(Alert::for_history));
             }
             Event::Topics(topics) => self.keep_topics(&topics, now_ms, step),
@@ -393,13 +395,13 @@ impl State {
         }
     }
 
-    /// Makes a change, and then does what is due.
+    /// Runs one step: applies `change`, then expires posted alerts and builds the due messages.
     fn step_with(&mut self, now_ms: i64, change: impl FnOnce(&mut State, &mut Step)) -> Step {
         let mut step = Step::default();
         if now_ms < self.silences_begun_to {
             self.set_back(self.silences_begun_to - now_ms);
         }
-        // Records of the log or of a standby may have been applied since the last step.
+        // Catch up on records replayed from the log or a standby since the last step.
         self.update_inhibitions(now_ms);
         self.begin_silences(now_ms);
         change(self, &mut step);
@@ -424,7 +426,7 @@ impl State {
         step
     }
 
-    /// Moves the deadlines along with a clock that was set back.
+    /// Shifts deadlines back by `by_ms` after the clock has jumped backwards.
     fn set_back(&mut self, by_ms: i64) {
         let receivers = self.receiver_states.values_mut();
         let pauses = receivers.filter_map(|it| it.paused_until.as_mut());
@@ -437,7 +439,7 @@ impl State {
         self.changed.extend(self.groups.keys().cloned());
     }
 
-    /// Everything as records, to begin the log anew.
+    /// Returns the whole state as records, with which to rewrite the log.
     pub fn all_records(&self) -> Vec<Record> {
         let alerts = self.alerts.iter();
         let alerts = alerts.map(|(id, alert)| Record::Alert(*id, Some(alert.clone())));
@@ -455,7 +457,7 @@ impl State {
         let sent = self.sent.iter();
         let sent = sent.map(|(receiver, at)| Record::Sent(receiver.clone(), Some(*at)));
         let positions = self.positions.iter();
-        // The positions come last: if the rest is cut off, the topics are read again.
+        // Write the positions last, so that the topics are reread if the rewrite is cut short.
         let positions = positions.map(|(place, offset)| Record::Position(*place, Some(*offset)));
         let backfilled = self.backfilled.iter();
         let backfilled = backfilled.map(|(topic, to_ms)| Record::Backfilled(*topic, Some(*to_ms)));
@@ -479,7 +481,7 @@ impl State {
         self.policies = policies;
         self.reported.clear();
         self.receiver_states.retain(|name, receiver| {
-            // The receiver may have another address now.
+            // Cancel any pause, because the receiver's address may have changed.
             receiver.paused_until = None;
             self.policies.contains_key(name)
         });

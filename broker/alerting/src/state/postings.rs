@@ -1,8 +1,8 @@
-//! Takes [posted](crate::posted) alerts, and resolves those that their senders no longer renew.
+//! Stores [posted](crate::posted) alerts, and resolves those that their senders no longer renew.
 //!
-//! Senders cannot renew alerts while no notifier works. So a notifier that starts, or that finds it
-//! was suspended, gives every alert a grace period. A renewal that ends within that period need not
-//! be logged: any later leader keeps the alert at least as long.
+//! Senders cannot renew alerts while no notifier works. So a notifier that starts, or that detects
+//! it was suspended, gives every alert a grace period. A renewal that ends within that period need
+//! not be written to the log, because any later leader keeps the alert at least as long.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,29 +18,30 @@ use crate::records::{Record, Stored};
 /// Once the generator URLs take this much memory, new alerts are kept without theirs.
 const URLS_BYTES_MAX: usize = DETAILED_BYTES_MAX / 3;
 /// The grace period is half of an alert's lifetime, within these bounds. Prometheus posts a
-/// lifetime of four times the interval of its resends.
+/// lifetime of four times its resend interval.
 pub(super) const GRACE_MS_MIN: i64 = 5 * 60_000;
 const GRACE_MS_MAX: i64 = 3_600_000;
-/// Ends are checked at least this often. A check that is as much overdue shows a suspension.
+/// The maximum interval between expiry checks. If a check is overdue by more than this, the
+/// notifier assumes that it was suspended.
 const CHECK_INTERVAL_MS: i64 = 30_000;
-/// Prometheus repeats a resolution for 15 minutes.
+/// How long resolutions are remembered to detect repeats. Prometheus resends them for 15 minutes.
 const RESOLUTIONS_KEPT_MS: i64 = 20 * 60_000;
 const EXPIRED: &str = "it reached its end without being posted again";
 
 #[derive(Debug, Default)]
 pub(super) struct Postings {
-    /// An entry lasts as long as its alert.
+    /// The lease of each posted alert. It is removed together with the alert.
     pub leases: BTreeMap<AlertId, Lease>,
-    /// No alert ends earlier. `None` if none fires.
+    /// The time of the next expiry check, before which no alert expires. `None` if none fires.
     pub next_check: Option<i64>,
-    /// The ends of the latest resolutions, at most [`ALERTS_MAX`].
+    /// The end times and ids of recent resolutions, to detect repeats. At most [`ALERTS_MAX`].
     resolutions: BTreeSet<(i64, AlertId)>,
 }
 
 #[derive(Debug)]
 pub(super) struct Lease {
     posting: Arc<Posting>,
-    /// The posted end, or that of a grace period.
+    /// When the alert expires: its posted end time, or the end of a grace period.
     ends_at: i64,
 }
 
@@ -54,7 +55,7 @@ impl Lease {
 }
 
 impl State {
-    /// Takes the valid alerts. `timeout_ms` is the lifetime of those without an end.
+    /// Applies posted alerts, skipping invalid ones. `timeout_ms` is the default lifetime.
     pub(crate) fn post(
         &mut self,
         alerts: &[Posted],
@@ -73,7 +74,8 @@ impl State {
                     }
                     (Ok(change), mut posting) => {
                         let id = AlertId::new(TOPIC, &change);
-                        // The default lifetime does not shorten one that was stated.
+                        // Do not let the default lifetime shorten an end time that was posted
+                        // earlier.
                         if posted.ends_at.is_none()
                             && let Some((before, _)) = state.firing(id).and(state.posting(id))
                         {
@@ -89,7 +91,8 @@ impl State {
         (step, receipt)
     }
 
-    /// Returns false if there is no room. `bytes` is the memory of all generator URLs.
+    /// Adds or renews a firing posted alert. Returns false if admission control rejects it. `bytes`
+    /// tracks the total size of all generator URLs.
     fn renew(
         &mut self,
         mut change: Change,
@@ -112,7 +115,8 @@ impl State {
         *bytes += posting.generator_url.len();
         let mut is_logged = false;
         if let (Some(before), Some(firing)) = (before, self.firing(id)) {
-            // Redundant senders differ in the start and the URL, and neither is worth a record.
+            // Update only the annotations. Redundant senders differ in start time and URL, and
+            // neither difference justifies a log record.
             change.annotations = std::mem::replace(&mut change, firing.clone()).annotations;
             let is_within_grace = before.ends_at.max(posting.ends_at) <= now_ms + GRACE_MS_MIN;
             is_logged = (is_within_grace || before.ends_at == posting.ends_at) && change == *firing;
@@ -143,7 +147,7 @@ impl State {
         let (Some(firing), Some((before, _))) = (self.firing(id), self.posting(id)) else {
             return;
         };
-        // A redundant sender may have posted the alert since the first time.
+        // Ignore a repeated resolution if a redundant sender has since posted the alert again.
         let is_of_another =
             firing.since != change.since || before.generator_url != posting.generator_url;
         if is_repeated && is_of_another {
@@ -157,7 +161,7 @@ impl State {
         self.take((TOPIC, TOPIC_ID), vec![end], (None, now_ms), step);
     }
 
-    /// Returns whether the alert has no receiver, and logs that once for each receivers file.
+    /// Returns whether the alert has no receiver, and logs a warning once per receivers file.
     fn report_unrouted(&mut self, change: &Change) -> bool {
         let is_unrouted = self.destinations(change).is_empty();
         if is_unrouted && self.reported.insert(TOPIC.to_owned()) {
@@ -207,7 +211,7 @@ impl State {
         self.take((TOPIC, TOPIC_ID), ended, (None, now_ms), step);
     }
 
-    /// Whether only a grace period can keep the alert firing.
+    /// Whether the alert's posted end has passed, so that only a grace period keeps it firing.
     pub(super) fn is_unconfirmed(&self, id: AlertId, now_ms: i64) -> bool {
         let lease = self.postings.leases.get(&id);
         lease.is_some_and(|it| it.posting.ends_at <= now_ms)
@@ -238,7 +242,7 @@ impl State {
         )
     }
 
-    /// A record of the last step, as the log gets it.
+    /// Converts a record of the last step to its stored form, adding a posted alert's `Posting`.
     pub(crate) fn stored(&self, record: Record) -> Stored {
         match &record {
             Record::Alert(id, Some(alert)) if alert.topic_id == TOPIC_ID => match self.posting(*id)
@@ -247,7 +251,7 @@ impl State {
                     record,
                     posting: Some(Posting::clone(&posting)),
                 },
-                // The same step has removed it again.
+                // The alert was removed later in the same step, so write a tombstone.
                 None => Record::Alert(*id, None).into(),
             },
             _ => record.into(),

@@ -1,6 +1,6 @@
 //! Applies the [routing](crate::routing) to the state: the groups of an alert, their policies and
-//! mutes, and which alerts are inhibited. All of it follows from the records and the receivers
-//! file, so none of it is logged.
+//! mutes, and which alerts are inhibited. All of this is derived from the records and the receivers
+//! file, so none of it is persisted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,14 +22,15 @@ pub(super) struct Inhibitions {
     have_sources_changed: bool,
 }
 
-/// `began_ms` is when the first source began to fire, in event time.
+/// An alert's inhibition state. `began_ms` is the event time at which the first source fired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Inhibited {
     Since {
         since_ms: i64,
         began_ms: i64,
     },
-    /// A target often resolves just after its source, so it waits for `group_wait` from then.
+    /// The inhibition ended at `at_ms`. A target often resolves just after its source, so it waits
+    /// for `group_wait` from then.
     Ended {
         at_ms: i64,
         began_ms: i64,
@@ -37,7 +38,7 @@ pub(super) enum Inhibited {
 }
 
 impl Inhibitions {
-    /// Lowers the times that are kept of an alert to `now_ms`. Call this before lowering its own.
+    /// Clamps an alert's inhibition times to `now_ms`. Call this before clamping its `changed_at`.
     pub fn clamp_times(&mut self, rules: &[InhibitRule], id: AlertId, alert: &Alert, now_ms: i64) {
         if alert.changed_at > now_ms && alert.change.state.is_firing() {
             for (since_ms, is_firing) in [(alert.changed_at, false), (now_ms, true)] {
@@ -72,7 +73,8 @@ impl State {
         groups.collect()
     }
 
-    /// `None` if the receiver is not defined, or discards its alerts.
+    /// Returns the alert's group for one destination. `None` if the receiver is undefined, or
+    /// discards its alerts.
     pub(crate) fn group_at(&self, to: Destination<'_>, change: &Change) -> Option<GroupKey> {
         let own = self.policies.get(to.receiver)?;
         let (route, mut labels) = match (own.manner, to.route) {
@@ -81,7 +83,8 @@ impl State {
             _ => ("", own.group_of(change)),
         };
         if change.is_event && own.manner == Manner::Messages {
-            // With `group_by: ['...']`, a flood would be a message for each event.
+            // With `group_by: ['...']`, drop the per-event labels, or each event of a flood would
+            // get its own message.
             if labels.remove(EVENT_ID).is_some() {
                 labels.retain(|name, _| {
                     change.group.contains_key(name) || !change.values.contains_key(name)
@@ -92,7 +95,7 @@ impl State {
         Some(GroupKey::new(to.receiver, route, labels))
     }
 
-    /// `None` for a group of `notify`, and after its route was removed.
+    /// Returns a group's route. `None` if the rule names the receiver, or the route was removed.
     pub(super) fn route_of(&self, key: &GroupKey) -> Option<&Route> {
         self.routing.route(key.route()?)
     }
@@ -103,13 +106,13 @@ impl State {
         Some(route.map_or_else(|| own.clone(), |route| route.timing.over(own)))
     }
 
-    /// The alert that inhibits one with these labels.
+    /// Returns the oldest firing alert that inhibits `target`, if any.
     pub(crate) fn inhibitor(&self, target: &Change) -> Option<Source> {
         let change_of = |id| self.alerts.get(&id).map(|alert| &*alert.change);
         (self.inhibitions.sources).inhibitor(&self.routing.inhibit_rules, target, change_of)
     }
 
-    /// Called before an alert's record replaces the stored one.
+    /// Updates the inhibition index. Call this before `next` replaces the stored alert.
     pub(super) fn note_for_inhibition(&mut self, id: AlertId, next: Option<&Alert>) {
         let (rules, inhibitions) = (&self.routing.inhibit_rules, &mut self.inhibitions);
         let is_firing = |alert: &&Alert| alert.change.state.is_firing();
@@ -135,7 +138,7 @@ impl State {
         };
     }
 
-    /// Called when the inhibit rules may have changed.
+    /// Rebuilds the index of source alerts. Call this when the inhibit rules may have changed.
     pub(super) fn index_sources(&mut self) {
         let (rules, inhibitions) = (&self.routing.inhibit_rules, &mut self.inhibitions);
         let is_firing = |id: &AlertId| {
@@ -180,8 +183,9 @@ impl State {
         }
     }
 
-    /// For each incident that ends in `read`, the groups from which no inhibition or mute would
-    /// have kept it. Called before `read` is applied, so that the order of ids does not matter.
+    /// For each incident that ends in `read`, returns the groups in which it would have been
+    /// neither inhibited nor muted. Call this before applying `read`, so that the order of ids does
+    /// not matter.
     pub(super) fn unsuppressed_groups(
         &self,
         read: &Latest,
@@ -215,7 +219,8 @@ impl State {
         incidents.collect()
     }
 
-    /// Whether the stored alert was inhibited since it was due, perhaps by sources that are gone.
+    /// Whether the stored alert was inhibited from its due time on, even by sources that have
+    /// ended.
     fn was_inhibited(&self, id: AlertId, incident: Incident, read: &Latest, now_ms: i64) -> bool {
         match self.inhibitions.targets.get(&id) {
             Some(Inhibited::Since { began_ms, .. }) => {
@@ -257,10 +262,10 @@ impl State {
     }
 }
 
-/// An incident that is over, in event time.
+/// The timing of a finished incident, in event time.
 #[derive(Clone, Copy)]
 struct Incident {
-    /// When it would have been notified.
+    /// When its first notification would have been due.
     due_ms: i64,
     ended_ms: i64,
     group_wait_ms: i64,
@@ -271,7 +276,7 @@ impl Incident {
         source.began_at().milliseconds() <= self.due_ms && self.ends_with(source)
     }
 
-    /// Whether the source still fires, or did until `group_wait` before the incident's end.
+    /// Whether the source still fires, or resolved at most `group_wait` before the incident ended.
     fn ends_with(self, source: &Change) -> bool {
         source.state.is_firing()
             || source.state == AlertState::Resolved

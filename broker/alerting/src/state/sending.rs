@@ -1,4 +1,4 @@
-//! Builds the messages that are due, and notes the outcome of each attempt.
+//! Builds the messages that are due, and records the outcome of each attempt.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use crate::policy::{Manner, REFRESH_INTERVAL_MS};
 use crate::records::{GroupKey, Record};
 use crate::silence;
 
-/// The most messages that are under way to one receiver.
+/// The maximum number of in-flight messages per receiver.
 const MESSAGES_MAX: usize = 4;
-/// The longest pause that a receiver can ask for.
+/// The upper limit for a retry delay that a receiver requests.
 const RETRY_AFTER_MS_MAX: i64 = 3_600_000;
 
 impl State {
@@ -43,7 +43,7 @@ impl State {
         }
     }
 
-    /// Notes that a receiver works, unless one of its groups still fails.
+    /// Clears a receiver's failure status, unless one of its groups still fails.
     pub(super) fn recover(&mut self, name: &str) {
         let mut groups = self.groups.iter();
         if !groups.any(|(key, group)| key.receiver == name && group.notified.error.is_some())
@@ -53,7 +53,7 @@ impl State {
         }
     }
 
-    /// Takes in what became of a message.
+    /// Updates a group's delivery state with the outcome of an attempt.
     fn note(&mut self, outcome: Outcome, step: &mut Step) {
         let key = outcome.group;
         if self.sending.get(&key) == Some(&outcome.tried_at) {
@@ -100,7 +100,7 @@ impl State {
         self.set_notified(key, notified, step);
     }
 
-    /// Whether the messages under way leave room for one of this group.
+    /// Whether the group has no message in flight, and its receiver is below its in-flight limit.
     pub(super) fn has_room(&self, key: &GroupKey, now_ms: i64) -> bool {
         let receiver = self.receiver_states.get(&key.receiver);
         let messages_max = match receiver.is_some_and(|it| it.is_throttled(now_ms)) {
@@ -112,13 +112,13 @@ impl State {
         !self.sending.contains_key(key) && to_receiver.count() < messages_max
     }
 
-    /// The end of the pause that the group's receiver has asked for.
+    /// Returns the end of the retry delay that the group's receiver has requested.
     pub(super) fn paused_until(&self, key: &GroupKey) -> i64 {
         let receiver = self.receiver_states.get(&key.receiver);
         receiver.and_then(|it| it.paused_until).unwrap_or(i64::MIN)
     }
 
-    /// The earliest time at which the group's next message can leave.
+    /// Returns the earliest time at which the group's next message can be sent.
     pub(crate) fn next_attempt(&self, key: &GroupKey) -> i64 {
         let due_at = self.groups.get(key).map_or(NEVER, |group| group.due_at);
         due_at.max(self.paused_until(key)).max(self.held_until)
@@ -148,7 +148,7 @@ impl State {
         let members = self.members(group, policy.manner, now_ms);
         let is_muted = (self.route_of(&key)).is_some_and(|it| it.schedule.is_muted(now_ms));
         if is_muted || notified.due_at(policy, members.iter().copied(), now_ms) > now_ms {
-            // A silence or a mute has begun or ended since, so the group is looked at again.
+            // A silence or mute began or ended since the due time was computed, so recompute it.
             self.changed.insert(key);
             return;
         }
@@ -178,8 +178,8 @@ impl State {
         if !policy.send_resolved {
             let changes = firing.iter().chain(&over).map(|member| **member);
             if notified.due_at(policy, changes, now_ms) > now_ms {
-                // The receiver does not want to know that alerts are over, and there is no other
-                // news.
+                // Only resolutions are due, and `send_resolved` is off. Drop them without a
+                // message.
                 notified.retain(|id| !has(&content.over, id) || is_unnotified(id));
                 return self.set_notified(key, notified, step);
             }
@@ -213,12 +213,12 @@ impl State {
         if key.is_of_events() {
             notified.unnotified.clear();
         }
-        // Until there is an answer, the receiver may have heard all this or nothing.
+        // Until the receiver responds, mark these alerts as possibly delivered.
         notified.firing.retain(|id| !has(&content.over, id));
         notified
             .maybe
             .extend(content.new.into_iter().chain(content.known));
-        // A receiver may take an alert that a message omits for resolved, as PagerDuty does. So
+        // A receiver may treat an alert that a message omits as resolved, as PagerDuty does. So
         // such an alert is notified again when its inhibition ends, or when it returns to the
         // group.
         if policy.manner == Manner::Messages {

@@ -1,4 +1,4 @@
-//! The silences of the notifier: their start, their bound, and the alerts that one would match.
+//! Manages the notifier's silences: adding, starting, limiting and previewing them.
 
 use std::collections::BTreeMap;
 
@@ -25,8 +25,8 @@ impl State {
         self.silences.len() < SILENCES_MAX && bytes < SILENCE_PATTERN_BYTES_MAX
     }
 
-    /// Returns the silence's id, or `None` if there is no room. Expired silences make room, the
-    /// oldest first.
+    /// Adds a silence, evicting the oldest expired ones if necessary. Returns its id, or `None` if
+    /// the limit is still reached.
     pub(crate) fn add_silence(&mut self, silence: Silence, now_ms: i64) -> (Step, Option<u64>) {
         let mut step = Step::default();
         while !self.takes_silences() {
@@ -44,8 +44,8 @@ impl State {
         (step, id)
     }
 
-    /// Changes the silence with this id, or adds one, as Alertmanager does. What was silenced in
-    /// the past stays on record: a change of that ends the old silence, and yields another id.
+    /// Updates the silence `id`, or adds one, as Alertmanager does. An update that would alter what
+    /// was silenced in the past instead ends the old silence and creates one with a new id.
     pub(crate) fn put_silence(
         &mut self,
         id: Option<u64>,
@@ -91,8 +91,8 @@ impl State {
         Matched::of(changes.filter(|it| !it.state.is_over() && silence.matches(it)))
     }
 
-    /// Marks all groups as changed if a planned silence has begun. A group that learns of the
-    /// silence is due at its end, and then repeats the alerts that still fire.
+    /// Marks all groups as changed if a scheduled silence has begun. An affected group then becomes
+    /// due at the silence's end, when it repeats the alerts that still fire.
     pub(super) fn begin_silences(&mut self, now_ms: i64) {
         if self.next_silence_start(self.silences_begun_to) <= now_ms {
             self.changed.extend(self.groups.keys().cloned());

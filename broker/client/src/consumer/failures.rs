@@ -9,10 +9,10 @@ use tokio::time::Instant;
 use crate::TopicPartition;
 use crate::error::ClientError;
 
-/// An election is over within this time.
+/// Errors that last less than this are considered transient. It covers a leader election.
 const TRANSIENT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Why a partition is not read. The consumer keeps trying.
+/// An ongoing failure to read a partition. The consumer keeps retrying.
 #[derive(Clone, Debug)]
 pub struct ReadFailure {
     pub partition: TopicPartition,
@@ -39,8 +39,8 @@ impl Failures {
         self.0.insert(partition.clone(), failure);
     }
 
-    /// A broker answers without records while it asks the remote store again, so such an answer
-    /// does not end a storage error.
+    /// Clears a partition's failure after a successful response. A storage error stays if the
+    /// response withholds records, which a broker does while it retries the remote store.
     pub fn note_answer(&mut self, partition: &TopicPartition, withholds_records: bool) {
         let is_of_storage = self.0.get(partition).is_some_and(|it| it.is_of_storage);
         if !(is_of_storage && withholds_records) {

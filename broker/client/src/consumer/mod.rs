@@ -1,4 +1,4 @@
-//! Reads partitions from given offsets on.
+//! A consumer that reads manually assigned partitions from given offsets.
 
 mod failures;
 mod records;
@@ -26,11 +26,11 @@ use failures::Failures;
 pub use failures::ReadFailure;
 pub use records::FirstRecords;
 
-/// Later versions name topics by id.
+/// The last version of Fetch that identifies topics by name rather than by id.
 const FETCH_VERSION_MAX: i16 = 12;
-/// The answer if no record has the wanted timestamp or a later one.
+/// The offset that ListOffsets returns if no record has the requested timestamp or a later one.
 const NO_OFFSET: i64 = -1;
-/// A poll returns about so many bytes of records. The rest is fetched again.
+/// The approximate limit for the record bytes in one poll. The rest is fetched again.
 const POLL_BYTES_MAX: usize = 128 << 20;
 
 /// Where reading begins.
@@ -45,15 +45,14 @@ pub enum StartOffset {
 
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// The most bytes in one answer, and for one partition in it. A single larger batch still comes
-    /// whole.
+    /// The maximum bytes per fetch response, and per partition in it. A single larger batch is
+    /// still returned whole.
     pub fetch_bytes_max: i32,
     pub partition_bytes_max: i32,
-    /// Where to continue if the offset is no longer, or not yet, in the log. `None` makes that an
-    /// error.
+    /// Where to resume if the offset is out of range. With `None`, that is an error.
     pub reset: Option<StartOffset>,
-    /// Kafka's `read_committed`: aborted transactions are left out, and a log ends before its first
-    /// open one.
+    /// Kafka's `read_committed`: skips aborted transactions, and reads only up to the last stable
+    /// offset.
     pub reads_committed: bool,
 }
 
@@ -81,7 +80,7 @@ pub struct ConsumedRecord {
     pub headers: Vec<HeaderView>,
 }
 
-/// The batches with records that one fetch has read of a partition.
+/// The data batches that one fetch returned for a partition.
 #[derive(Clone, Debug)]
 pub struct Fetched {
     pub partition: TopicPartition,
@@ -91,7 +90,7 @@ pub struct Fetched {
 }
 
 impl Fetched {
-    /// All records at once. [`FirstRecords`] and [`Fetched::visit`] need less memory.
+    /// Decodes all records at once. [`FirstRecords`] and [`Fetched::visit`] need less memory.
     pub fn records(&self) -> Result<Vec<ConsumedRecord>, ClientError> {
         let first = FirstRecords::of(std::slice::from_ref(self), usize::MAX)?;
         let busy = || ClientError::of_shortage(&self.partition, BUDGET.busy(0));
@@ -113,7 +112,7 @@ pub struct Consumer {
     retry: Option<Retry>,
     failures: Failures,
     fetches: usize,
-    /// See [`Consumer::take_compacted`].
+    /// The partitions with compaction gaps, which [`Consumer::take_compacted`] returns.
     compacted: BTreeSet<TopicPartition>,
 }
 
@@ -139,7 +138,7 @@ impl Consumer {
         self.options.partition_bytes_max = bytes;
     }
 
-    /// Reads `partition` from `start` on, in addition to those assigned before.
+    /// Adds `partition` to the assignment, to be read from `start`.
     pub async fn assign(
         &mut self,
         partition: TopicPartition,
@@ -151,7 +150,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// The offset that a start position stands for now.
+    /// Resolves a start position to an offset in the partition.
     pub async fn offset_of(
         &mut self,
         partition: &TopicPartition,
@@ -170,7 +169,7 @@ impl Consumer {
         }
     }
 
-    /// Reads every partition of a topic.
+    /// Assigns all partitions of a topic, to be read from `start`.
     pub async fn assign_topic(
         &mut self,
         topic: &str,
@@ -192,8 +191,8 @@ impl Consumer {
         self.failures = Failures::default();
     }
 
-    /// The partitions with a storage error, or with another error that has outlasted an election.
-    /// Polls return no error for them until the operation timeout.
+    /// Returns the partitions with a storage error, or another error that has lasted longer than an
+    /// election. Polls return no error for them until the operation timeout.
     pub fn failures(&self) -> Vec<ReadFailure> {
         self.failures.lasting(Instant::now())
     }
@@ -208,8 +207,7 @@ impl Consumer {
         self.positions.get(partition).copied()
     }
 
-    /// The partitions in which polls have passed offsets that compaction has emptied, since the
-    /// last call.
+    /// Returns the partitions in which polls have skipped compacted offsets since the last call.
     pub fn take_compacted(&mut self) -> BTreeSet<TopicPartition> {
         std::mem::take(&mut self.compacted)
     }
@@ -222,7 +220,7 @@ impl Consumer {
         Ok(first.records)
     }
 
-    /// Like [`Consumer::poll`], without opening the batches.
+    /// Like [`Consumer::poll`], but returns the batches without decoding their records.
     pub async fn poll_batches(&mut self, wait: Duration) -> Result<Vec<Fetched>, ClientError> {
         if self.positions.is_empty() {
             tokio::time::sleep(wait).await;
@@ -230,7 +228,7 @@ impl Consumer {
         }
         let mut records = Vec::new();
         let outcome = self.fetch(wait, &mut records).await.inspect_err(|_| {
-            // The next poll reads again what this one cannot return.
+            // Rewind the positions, so that the next poll refetches the batches discarded here.
             let starts = records.iter().map(|it| (it.partition.clone(), it.offset));
             self.positions.extend(starts);
         });
@@ -248,7 +246,7 @@ impl Consumer {
         Ok(records)
     }
 
-    /// Sends one fetch to each leader. Returns an error that may be gone at the next fetch.
+    /// Sends one fetch to each leader. A retriable error is returned as `Ok(Some(error))`.
     async fn fetch(
         &mut self,
         wait: Duration,
@@ -276,7 +274,8 @@ impl Consumer {
         let turn = self.fetches;
         self.fetches += 1;
         let requests = topics.into_iter().map(|(leader, mut topics)| {
-            // Only the first partition with records may exceed the byte limits, so they take turns.
+            // Rotate the order, since only the first partition with records may exceed the byte
+            // limits.
             let count = topics.len();
             topics.rotate_left(turn % count);
             for FetchTopic { partitions, .. } in &mut topics {
@@ -367,9 +366,10 @@ impl Consumer {
             let verified = batch.and_then(|(_, bytes)| Ok((parse_verified(&bytes)?, bytes)));
             let (header, bytes) = match verified {
                 Ok(batch) => batch,
-                // Brokers cut an answer at its byte limit.
+                // Brokers may truncate the last batch at the response's byte limit.
                 Err(BatchError::Truncated { .. }) => break,
-                // The next fetch begins with this batch, and fails.
+                // Return the valid batches first. The next fetch starts at this batch and reports
+                // it.
                 Err(_) if *position > offset => break,
                 Err(error @ BatchError::Crc { .. }) => {
                     return Err(ClientError::Invalid {
@@ -416,11 +416,11 @@ impl Consumer {
     }
 }
 
-/// The aborted transactions in the answer for one partition.
+/// Tracks the aborted transactions in one partition's fetch response.
 pub struct Aborted {
-    /// The transactions that have not begun yet, with the next one last.
+    /// The aborted transactions not yet reached, in descending order of first offset.
     ahead: Vec<AbortedTransaction>,
-    /// The producers that are within one.
+    /// The producers that are in an aborted transaction at the current offset.
     producers: BTreeSet<i64>,
 }
 
@@ -433,7 +433,7 @@ impl Aborted {
         }
     }
 
-    /// True if the batch has aborted records. Ask for every batch, in order.
+    /// Whether the batch belongs to an aborted transaction. Call this for every batch, in order.
     pub fn has(&mut self, batch: &BatchHeader) -> bool {
         while let Some(begun) = self
             .ahead

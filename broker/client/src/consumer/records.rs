@@ -9,19 +9,20 @@ use super::{ConsumedRecord, Fetched};
 use crate::TopicPartition;
 use crate::error::ClientError;
 
-/// The first records of a fetch.
+/// The records decoded from the start of a fetch, up to a size limit.
 #[derive(Debug)]
 pub struct FirstRecords {
     /// Each partition's records are adjacent, and in order.
     pub records: Vec<ConsumedRecord>,
-    /// The partitions that have more, each with the offset to fetch again.
+    /// The partitions with undecoded records, each with the offset from which to fetch again.
     pub rest: Vec<(TopicPartition, i64)>,
-    /// Covers the records, and two copies of them.
+    /// The memory reservation for the records and two copies of them.
     pub memory: Reservation,
 }
 
 impl FirstRecords {
-    /// Takes records until they have `bytes_max`, and at least one. This can take long.
+    /// Decodes records until they reach `bytes_max`, and at least one. This can block for a long
+    /// time.
     pub fn of(fetched: &[Fetched], bytes_max: usize) -> Result<FirstRecords, ClientError> {
         let (mut records, mut rest) = (Vec::new(), Vec::new());
         let (mut memory, mut bytes) = (BUDGET.nothing(), 0);
@@ -43,7 +44,7 @@ impl FirstRecords {
             });
             match read {
                 Ok(ControlFlow::Continue(())) => {}
-                // The next fetch begins with what has failed.
+                // If memory runs short after some records, return those and refetch the rest.
                 Err(error) if records.is_empty() || !error.lacks_memory() => return Err(error),
                 _ => rest.push((partition.clone(), next)),
             }
@@ -57,7 +58,8 @@ impl FirstRecords {
 }
 
 impl Fetched {
-    /// Passes on each record with its piece, until `take` breaks. It does not wait for memory.
+    /// Calls `take` with each record and its decompressed piece, until `take` breaks. Fails instead
+    /// of waiting if working memory is short.
     pub fn visit(
         &self,
         mut take: impl FnMut(&BatchRecords, &RecordRef<'_>) -> Result<ControlFlow<()>, ReadError>,

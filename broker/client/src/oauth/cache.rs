@@ -7,12 +7,12 @@ use tokio::time::Instant;
 
 use super::endpoint::{Failure, Token};
 
-/// The time between two requests after a failure. Links retry their logins far more often.
+/// The delay before requesting a token again after a failure. Links retry logins far more often.
 const RETRY_BACKOFF: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub struct Cache {
-    /// With its expiry.
+    /// The current token and its expiry time.
     token: Option<(Secret, Instant)>,
     failure: Option<Failure>,
     renew_at: Option<Instant>,
@@ -29,7 +29,7 @@ impl Cache {
                 *self = Cache {
                     token: Some((value, asked_at + lifetime)),
                     failure: None,
-                    // A connection logs in again at 80% of its session, and needs a new token then.
+                    // Renew at 75% of the lifetime, before connections reauthenticate at 80%.
                     renew_at: Some(asked_at + lifetime * 3 / 4),
                 }
             }
@@ -39,7 +39,7 @@ impl Cache {
         }
     }
 
-    /// While renewals fail, the old token serves until it expires.
+    /// Returns the cached token. If renewal has failed, returns the old token until it expires.
     pub fn token(&self, now: Instant) -> Result<Secret, Failure> {
         match (&self.token, &self.failure) {
             (Some((token, _)), None) => Ok(token.clone()),

@@ -23,8 +23,9 @@ pub const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
 
-/// Settings that choose how a token is obtained, with the values that mean this grant. Java's
-/// classes have moved between packages, so only their last names count.
+/// The settings that select how a token is obtained, each with the values that mean the client
+/// credentials grant. Java's classes have moved between packages, so only simple names are
+/// compared.
 const METHODS: [(&str, &[&str]); 4] = [
     (
         "sasl.login.callback.handler.class",
@@ -40,16 +41,16 @@ const METHODS: [(&str, &[&str]); 4] = [
 
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// The most of an endpoint's own words that an error quotes.
+/// The maximum length of an endpoint's error text that is quoted in an error message.
 const QUOTE_CHARS_MAX: usize = 300;
-/// Assumed if neither the response nor the token has an expiry.
+/// The token lifetime to assume if neither the response nor the token has an expiry.
 const LIFETIME_DEFAULT: Duration = Duration::from_mins(5);
 const LIFETIME_MAX: Duration = Duration::from_hours(24);
 
 #[derive(Debug)]
 pub struct Endpoint {
     client: Client,
-    /// Its query may have a secret, so errors show only `server`.
+    /// The endpoint's URL. Its query string may contain a secret, so errors show only `server`.
     url: Secret,
     server: String,
     client_secret: Secret,
@@ -102,7 +103,7 @@ impl Endpoint {
             true => format!("{}:{}", url_encoded(&id), url_encoded(&secret)),
             false => format!("{id}:{secret}"),
         };
-        // The stores for the brokers do not apply, as in Java and librdkafka.
+        // Ignore the TLS stores configured for the brokers, as Java and librdkafka do.
         let stores = Stores::from_settings(|name| match name {
             "ssl.truststore.location" => option(name).or_else(|| get("https.ca.location")),
             "ssl.truststore.certificates" => option(name).or_else(|| get("https.ca.pem")),
@@ -184,7 +185,7 @@ impl Endpoint {
         })
     }
 
-    /// Only the fields of RFC 6749 are quoted, and an endpoint may echo the credentials in those.
+    /// Formats the response's RFC 6749 error fields, redacting any credentials that they echo.
     fn quote(&self, json: &Value) -> String {
         let fields = ["error", "error_description"].map(|name| json[name].as_str());
         let mut text = Vec::from_iter(fields.into_iter().flatten()).join(": ");
@@ -230,8 +231,8 @@ fn url_encoded(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
-/// The shorter of `expires_in`, which some endpoints send as a string, and the time to the JWT's
-/// `exp`. An `exp` in the past more likely means that this machine's clock is wrong.
+/// Returns the token's lifetime: the shorter of `expires_in`, which may be a string, and the time
+/// until the JWT's `exp`. A past `exp` is ignored, as this machine's clock is probably wrong.
 fn lifetime(expires_in: &Value, token: &str, now_ms: i64) -> Duration {
     let stated = (expires_in.as_f64()).or_else(|| expires_in.as_str()?.parse().ok());
     let claimed = || {

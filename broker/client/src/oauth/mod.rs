@@ -17,7 +17,7 @@ use super::error::ClientError;
 use cache::Cache;
 use endpoint::{Endpoint, URL};
 
-/// The properties that are read, in the spelling of Java where it has one.
+/// The supported OAuth properties, under their Java names where those exist.
 pub(super) const KNOWN: &str = "https.ca.location https.ca.pem sasl.login.callback.handler.class \
     sasl.oauthbearer.client.credentials.client.id \
     sasl.oauthbearer.client.credentials.client.secret sasl.oauthbearer.extensions \
@@ -36,9 +36,9 @@ pub(super) struct Bearer {
 
 #[derive(Debug)]
 enum Source {
-    /// Read at each login, since another program renews it.
+    /// The path of a token file. It is read at each login, since another program renews it.
     File(String),
-    /// The lock is held during a request, so that concurrent logins share one token.
+    /// A token endpoint. The cache is locked during a request, so concurrent logins share a token.
     Endpoint(Box<Endpoint>, Mutex<Cache>),
 }
 
@@ -62,7 +62,7 @@ impl Bearer {
         Ok(Bearer { source, extensions })
     }
 
-    /// The client's first message, with a token that is valid now.
+    /// Builds the initial SASL message, with a currently valid token.
     pub async fn message(&self) -> Result<Secret, ClientError> {
         let mut message = format!("n,,\x01auth=Bearer {}\x01", self.token().await?.expose());
         for (name, value) in &self.extensions {
@@ -94,7 +94,7 @@ impl Bearer {
         }
     }
 
-    /// A broker has refused the token, which may have been revoked.
+    /// Schedules an early renewal after a broker has rejected the token, which may be revoked.
     pub async fn note_refusal(&self) {
         if let Source::Endpoint(_, cache) = &self.source {
             cache.lock().await.renew_soon(Instant::now());
@@ -107,7 +107,8 @@ fn read_token(path: &str) -> Result<Secret, String> {
     Ok(Secret::new(text.trim()))
 }
 
-/// The errors quote no part of the settings, since a missing quote can put a secret anywhere.
+/// Parses the SASL extensions. Errors do not quote the settings, since a missing quotation mark can
+/// put a secret anywhere in them.
 fn extensions(
     get: &impl Fn(&str) -> Option<String>,
     options: &Options,

@@ -1,5 +1,4 @@
-//! Whether a topic gives its records the time of their append, which aggregations with
-//! `time: append` depend on.
+//! Checks whether a topic uses `LogAppendTime`, which aggregations with `time: append` require.
 
 use streamgauge_catalog::catalogue;
 use streamgauge_config::{BrokerConfig, BrokerLayers, TimestampType, TopicConfig};
@@ -8,7 +7,7 @@ use streamgauge_physical_plan::plan::EventTime;
 
 use crate::controller::image::Image;
 
-/// `None` if the topic does not exist.
+/// Whether the topic's records have log append times. `None` if the topic does not exist.
 pub fn has_append_times(image: &Image, config: &BrokerConfig, topic: &str) -> Option<bool> {
     let topic = image.topic(topic)?;
     if image.mirror_link(topic.topic_id).is_some() {
@@ -19,7 +18,7 @@ pub fn has_append_times(image: &Image, config: &BrokerConfig, topic: &str) -> Op
     Some(config.message_timestamp_type == TimestampType::LogAppendTime)
 }
 
-/// Says what a source topic lacks, and how to mend that.
+/// Returns the error message, with a fix, for a source topic that lacks `LogAppendTime`.
 pub fn without_append_times(source: &str) -> String {
     format!(
         "time: append needs message.timestamp.type=LogAppendTime on the source topic '{source}'; \
@@ -35,8 +34,8 @@ pub fn of_mirror(source: &str) -> String {
     )
 }
 
-/// Refuses a declaration that needs append times which its source topic does not have. A source
-/// topic that does not exist yet is waited for.
+/// Rejects a declaration with `time: append` if its source topic lacks append times. A source topic
+/// that does not exist yet is accepted, and the job waits for it.
 pub fn check_source_times(
     image: &Image,
     config: &BrokerConfig,

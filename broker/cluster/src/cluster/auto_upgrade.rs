@@ -1,7 +1,7 @@
 //! Raises `metadata.version` to the highest level once every broker's [`Countdown`] is over.
 //!
-//! A broker keeps its count in the file `upgrade-countdown` of its data directory, which the last
-//! release ignores. The file is removed when the level has risen.
+//! A broker stores the elapsed time in the file `upgrade-countdown` of its data directory, which
+//! the previous release ignores. The file is removed once the level has been raised.
 //!
 //! ```text
 //! {"level":35,"counted_ms":3600000}
@@ -29,15 +29,15 @@ use crate::controller::record::MetadataRecord;
 
 const FILE_NAME: &str = "upgrade-countdown";
 const TICK: Duration = Duration::from_secs(1);
-/// A restart loses at most this much of the count.
+/// How often the countdown is saved, and so the most progress that a restart loses.
 const SAVE_INTERVAL_MS: i64 = 60_000;
 
-/// The answer to [`super::ClusterRequest::Levels`].
+/// The response to [`super::ClusterRequest::Levels`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Readiness {
     #[serde(flatten)]
     pub levels: Levels,
-    /// Whether the broker's countdown is over. The last release neither sends nor reads this.
+    /// Whether the broker's countdown has ended. The previous release neither sends nor reads this.
     #[serde(default)]
     pub is_due: bool,
 }
@@ -57,7 +57,7 @@ struct Stored {
     counted_ms: i64,
 }
 
-/// This broker's part in the automatic upgrade.
+/// This broker's countdown for the automatic upgrade of `metadata.version`.
 pub struct AutoUpgrade {
     node: Arc<Node>,
     disk: Arc<dyn Disk>,
@@ -67,14 +67,15 @@ pub struct AutoUpgrade {
 }
 
 impl AutoUpgrade {
-    /// `None` if the cluster has the highest level. Call this before the broker registers: only
-    /// its former registration shows that it has run the last release since the count was saved.
+    /// Resumes the saved countdown, or returns `None` if the cluster is at the highest level. Call
+    /// this before the broker registers: only its old registration shows whether it has run the
+    /// previous release since the countdown was saved.
     pub fn open(node: &Arc<Node>, disk: &Arc<dyn Disk>) -> Option<Self> {
         if node.controller.read(Image::level) >= KNOWN.max {
             return None;
         }
         let path = node.directory.join(FILE_NAME);
-        // Without a readable count, the wait starts again.
+        // If the file is missing or unreadable, the countdown restarts.
         let bytes = read_file(&**disk, &path).ok().flatten().unwrap_or_default();
         let stored = serde_json::from_slice::<Stored>(&bytes).ok();
         let stored = stored.filter(|it| it.level == KNOWN.max);
@@ -90,7 +91,7 @@ impl AutoUpgrade {
         Some(upgrade)
     }
 
-    /// Runs until the level has risen, or the broker stops.
+    /// Runs the countdown until the level has been raised, or the broker stops.
     pub async fn run(mut self) {
         let node = Arc::clone(&self.node);
         let mut announced_delay_ms = None;
@@ -118,7 +119,7 @@ impl AutoUpgrade {
         }
         let level = KNOWN.max;
         logging::info!("{METADATA_VERSION} is now {level}; a rollback is no longer possible");
-        // A file that stays is ignored, since it names its level.
+        // Ignore errors: a leftover file is harmless, since it applies only to this level.
         drop(self.disk.remove_file(&self.path));
     }
 
@@ -156,7 +157,8 @@ fn announce(remaining_ms: Option<i64>) {
     }
 }
 
-/// Asks the other brokers, and raises the level if all are due. The next tick retries a failure.
+/// Polls the other brokers, and raises the level if all their countdowns have ended. A failure is
+/// retried on the next tick.
 async fn raise(node: &Node) {
     let own_id = node.id();
     let others = node.controller.read(Image::broker_ids).into_iter();
@@ -170,14 +172,15 @@ async fn raise(node: &Node) {
     }
 }
 
-/// Decides on the controller, whose own countdown is over. A broker that is down has no answer.
+/// Returns the record that raises the level if all brokers are due. Runs on the controller, whose
+/// own countdown has ended. A broker that is down is missing from `answers`.
 fn decide(
     image: &Image,
     own_id: i32,
     answers: &BTreeMap<i32, Readiness>,
 ) -> Option<MetadataRecord> {
     let is_due = |id: i32| {
-        // The hold may be newer than the answer.
+        // Check the setting too, since it may have disabled the upgrade after the broker responded.
         let is_held = dynamic_long(image, id, AUTO_UPGRADE_DELAY).is_some_and(|ms| ms < 0);
         !is_held && (id == own_id || answers.get(&id).is_some_and(|it| it.is_due))
     };

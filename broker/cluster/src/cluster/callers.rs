@@ -1,4 +1,4 @@
-//! Acts on behalf of callers: finds their rights, and notes who has changed the metadata.
+//! Authorises callers, and records who changed the metadata, for job ownership and the audit log.
 
 use std::sync::Arc;
 
@@ -14,16 +14,16 @@ use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
 
-/// The most changes of the policy that one request may make, as in Kafka.
+/// The maximum number of ACL, user and quota changes in one request, as in Kafka.
 const CHANGES_MAX: usize = 10_000;
 
 impl Node {
-    /// The ACLs, users and quotas as they are now.
+    /// Returns the current ACLs, users and quotas.
     pub fn policy(&self) -> Arc<Policy> {
         self.controller.read(|image| Arc::clone(image.policy()))
     }
 
-    /// `request` names what the caller is doing, for the audit.
+    /// Returns the caller's permissions under `policy`. `request` names the API for the audit log.
     pub fn rights(
         &self,
         policy: &Arc<Policy>,
@@ -34,8 +34,8 @@ impl Node {
         Rights::new(authorizer, policy, &self.audit, caller, request)
     }
 
-    /// Checks the rights for a job that reads one topic and writes others. The first of those is
-    /// the derived topic; the job creates the rest if they are missing.
+    /// Checks the permissions for a job that reads the topics `read` and writes `written`. The
+    /// first written topic is the derived topic; the job creates the rest if they are missing.
     pub fn check_job(
         &self,
         rights: &Rights,
@@ -67,13 +67,15 @@ impl Node {
         missing.try_for_each(|topic| check(Operation::Create, topic))
     }
 
-    /// For a topic that a pattern matches. Nobody has asked for it, so a denial is not audited.
+    /// Whether a job may read a topic that matches its pattern. A denial is not audited, because
+    /// nobody requested the topic explicitly.
     pub fn job_may_read(&self, rights: &Rights, topic: &str) -> bool {
         rights.allow(Operation::Read, Resource::Topic(topic))
     }
 
-    /// Has the controller, which must be here, decide for a caller. The caller comes to own the
-    /// declarations that it changes, and the audit gets what was committed.
+    /// Commits the records that `decide` returns, on behalf of `caller`. This broker must be the
+    /// controller. The caller becomes the owner of the jobs that it changes, and committed changes
+    /// are audited.
     pub async fn write_for<T: Send + 'static>(
         &self,
         caller: &Arc<Caller>,
@@ -84,7 +86,7 @@ impl Node {
             let (decided, answer) = decide(image);
             let audited = decided.iter().filter(|_| is_audited);
             let changes: Vec<Value> = audited.flat_map(|record| shown(image, record)).collect();
-            // Owners come first, so that no declaration is ever seen with its previous owner.
+            // Write the owner records first, so that a new declaration never has the old owner.
             let owners = decided
                 .iter()
                 .filter_map(|record| new_owner(image, record, &owner));
@@ -103,7 +105,7 @@ impl Node {
         if !is_audited {
             return noting.await;
         }
-        // A task of its own notes the change even if the client does not wait for the answer.
+        // Spawn a task, so that the change is audited even if the client disconnects.
         let lost = |error: tokio::task::JoinError| {
             Refusal::new(ErrorCode::UnknownServerError, error.to_string())
         };
@@ -150,7 +152,7 @@ fn new_owner(image: &Image, record: &MetadataRecord, caller: &Caller) -> Option<
     })
 }
 
-/// A record for the audit: without secrets, and with the name of its topic.
+/// Converts a metadata record to audit entries, omitting secrets and adding the topic's name.
 fn shown(image: &Image, record: &MetadataRecord) -> Vec<Value> {
     if let MetadataRecord::Policy { changes } = record {
         return changes.iter().map(Change::shown).collect();

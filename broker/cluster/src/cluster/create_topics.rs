@@ -29,11 +29,11 @@ pub use crate::controller::job_steps::declaration_of;
 use crate::controller::namesakes::check_directories;
 use crate::controller::record::MetadataRecord;
 
-/// How long the creation of a topic waits until its partitions are led, and how often it looks.
+/// The timeout and the poll interval for waiting until a new topic has partition leaders.
 const LEADER_PATIENCE: Duration = Duration::from_secs(5);
 const LEADER_LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The outcome for one topic: the topic as it will be, or why it is not created.
+/// The result for one topic: the new topic, or the reason why it was not created.
 pub type Decided = Result<Arc<Topic>, Refusal>;
 
 /// Creates topics on this broker, which must be the controller. Each topic has its own outcome.
@@ -80,7 +80,7 @@ pub async fn create_here(
     }
 }
 
-/// Waits until the partitions of a topic have leaders, so that its creator need not ask twice.
+/// Waits, with a timeout, until a topic's partitions have leaders, so that clients need not retry.
 async fn await_leaders(node: &Node, topic: &Topic) {
     let deadline = Instant::now() + LEADER_PATIENCE;
     for index in 0..i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX) {
@@ -99,7 +99,7 @@ pub(super) fn decide(
     validate_only: bool,
 ) -> (Vec<MetadataRecord>, Vec<(String, Decided)>) {
     let config = &node.config;
-    // Topics of one request must not collide with each other either.
+    // `after` includes this request's earlier topics, to detect collisions between them.
     let (mut after, count) = (Cow::Borrowed(image), wanted.len());
     let mut next_producer_id = image.next_producer_id();
     let mut records = Vec::new();
@@ -122,7 +122,7 @@ pub(super) fn decide(
                 check_declaration(&after, config, &topic)?;
                 let all = with_versions(image, placement, record.clone(), &mut next_producer_id);
                 let all = all?;
-                // Copying the image takes longer than all else, so only later topics cause it.
+                // Copying the image is the slowest step, so do it only if more topics follow.
                 if outcomes.len() + 1 < count {
                     after.to_mut().apply(record);
                 }
@@ -145,8 +145,8 @@ fn check_configs(layers: &BrokerLayers<'_>, new: &NewTopic) -> Result<(), Refusa
     Ok(())
 }
 
-/// Fails if the declaration would close a cycle of jobs. `changed` has the declarations, by topic,
-/// that the same request has changed before.
+/// Fails if the declaration would create a cycle of jobs. `changed` holds the declarations, by
+/// topic, that the same request has already changed.
 pub fn check_job_cycles(
     image: &Image,
     changed: &BTreeMap<String, StoredJob>,
@@ -160,7 +160,7 @@ pub fn check_job_cycles(
     check_cycles_among(&job, kept.chain(&changed).map(Arc::as_ref))
 }
 
-/// A derived topic is created only if its declaration can run.
+/// Validates a new topic's job declaration, if any, and its tiered storage settings.
 fn check_declaration(image: &Image, config: &BrokerConfig, topic: &Topic) -> Result<(), Refusal> {
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let declared = topic.configs.get(AGGREGATION).map(String::as_str);

@@ -9,11 +9,11 @@ use uuid::Uuid;
 use super::node::Node;
 use crate::controller::command::Command;
 
-/// Time between two searches for damaged replicas. A search follows a change of partitions, and
-/// the last one if it found any: the controller knows which replacements are under way.
+/// The interval between scans for corrupt replicas. A scan runs after a partition change, or if the
+/// last scan found any. Reports can repeat, as the controller tracks ongoing replacements.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs until the broker stops.
+/// Reports corrupt local replicas to the controller, until the broker stops.
 pub async fn report(node: Arc<Node>) {
     let mut changes = node.cluster.changes.subscribe();
     loop {
@@ -39,7 +39,7 @@ pub async fn report(node: Arc<Node>) {
         }
         let next_look = async {
             if !is_damaged {
-                // The sender lives as long as the broker does.
+                // This cannot fail, because the sender lives as long as the broker does.
                 drop(changes.changed().await);
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -52,8 +52,9 @@ pub async fn report(node: Arc<Node>) {
     }
 }
 
-/// Whether the partition does not move, and all its other replicas are in sync. Until then, the
-/// replica here counts for `min.insync.replicas`, and is the second copy of all records but a few.
+/// Whether the local replica can be replaced: the partition is not being reassigned, and all other
+/// replicas are in sync. Until then, it counts towards `min.insync.replicas`, and is a second copy
+/// of nearly all records.
 fn is_dispensable(node: &Node, topic_id: Uuid, partition: i32) -> bool {
     let Some(led) = node.leadership(topic_id, partition) else {
         return false;

@@ -1,10 +1,10 @@
-//! The dead letters that this broker has lately failed to write. Share-partitions note them, and
-//! the built-in alerts read them.
+//! This broker's recent failures to write dead letters. Share-partitions record them, and the
+//! built-in alerts read them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A failure is reported for so long, because a dropped dead letter leaves no lasting state.
+/// How long a failure is reported, since a dropped dead letter leaves no lasting state to check.
 const RETENTION_MS: i64 = 15 * 60_000;
 const GROUPS_MAX: usize = 20;
 
@@ -13,7 +13,7 @@ const GROUPS_MAX: usize = 20;
 pub struct DeadLetterFailures(Mutex<BTreeMap<String, (i64, String)>>);
 
 impl DeadLetterFailures {
-    /// At the limit, the groups that are known stay, so that their alerts do not flap.
+    /// Records a failure. At `GROUPS_MAX`, new groups are ignored, so existing alerts do not flap.
     pub fn note(&self, group: &str, failure: String, now_ms: i64) {
         let mut groups = self.unexpired(now_ms);
         if groups.len() < GROUPS_MAX || groups.contains_key(group) {

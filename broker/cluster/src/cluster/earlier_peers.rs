@@ -1,8 +1,9 @@
-//! Decides which brokers of earlier releases this one works with: only those of the last release,
-//! and only while the cluster has that release's level.
+//! Decides which older brokers this one accepts as peers: only those of the previous release, and
+//! only while the cluster is at that release's `metadata.version`.
 //!
-//! The handshake shows that a peer runs an earlier release, but not which. The metadata has that,
-//! in the peer's registration. A broker whose metadata is missing or outdated has to ask the peer.
+//! The handshake shows that a peer runs an earlier release, but not which one. The peer's
+//! registration in the metadata does. A broker whose metadata is missing or outdated must query the
+//! peer.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +13,7 @@ use streamgauge_replica::peers::handshake::Verdict;
 use crate::controller::image::{BrokerInfo, Image};
 use crate::controller::levels::{LAST_RELEASE, LAST_RELEASE_NAME, METADATA_VERSION};
 
-/// The peers that have reported the last release and its level while this broker started.
+/// The peers that confirmed the previous release and its level during this broker's startup.
 #[derive(Debug, Default)]
 pub struct EarlierPeers(Mutex<BTreeSet<i32>>);
 
@@ -21,14 +22,14 @@ impl EarlierPeers {
         self.confirmed().insert(peer);
     }
 
-    /// Decides about a connection from or to a peer of an earlier release.
+    /// Decides whether to accept a connection with a peer that runs an earlier release.
     pub fn check_peer(&self, image: &Image, peer: i32) -> Verdict {
         let level = image.level();
         if level <= LAST_RELEASE && self.confirmed().contains(&peer) {
             return Verdict::Accepted;
         }
         if level < LAST_RELEASE {
-            // The earlier release may still have the majority, so its brokers must not exit.
+            // Refuse the peer without making it exit, as its release may still have the majority.
             let way_forward = way_forward();
             return Verdict::Refused(format!(
                 "broker {peer} runs an earlier release; {way_forward}"
@@ -50,7 +51,7 @@ impl EarlierPeers {
     }
 }
 
-/// What to do about a cluster that cannot be upgraded broker by broker.
+/// Returns upgrade instructions for a cluster that is too old for a rolling upgrade.
 pub fn way_forward() -> String {
     format!(
         "a rolling upgrade starts only from release {LAST_RELEASE_NAME} at {METADATA_VERSION} \

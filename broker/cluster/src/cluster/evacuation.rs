@@ -1,7 +1,7 @@
-//! Moves the topics that appear by themselves off a broker that is being unregistered.
+//! Moves automatically created topics off a broker that is being unregistered.
 //!
-//! An operator reassigns the topics that clients and jobs have caused. The metrics topic and the
-//! notifier's topic exist without anybody's doing, so they must not make that procedure fail.
+//! The operator reassigns the topics of clients and jobs. The brokers create the metrics topic and
+//! the notifier's topic themselves, so these must not make the unregistration fail.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +16,18 @@ use crate::controller::image::{Image, Topic};
 use crate::controller::reassign::{self, Wish};
 use crate::controller::record::MetadataRecord;
 
-/// How long to wait for the moves. They go on afterwards, and the operator can ask again.
+/// How long to wait for the reassignments. They continue afterwards, and the operator can retry.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
 
 impl Node {
-    /// Does nothing if the broker runs or has other replicas. This broker must be the controller.
+    /// Reassigns the automatically created topics away from `broker`, and waits for that. Does
+    /// nothing if it is running or has other replicas. This broker must be the controller.
     pub async fn evacuate(self: &Arc<Self>, broker: i32) {
         let mut changes = self.controller.changes();
         let node = Arc::clone(self);
         let decide = move |image: &Image| {
             let mut placement = node.placement(image);
-            // The placement leaves out a cordoned broker.
+            // The placement omits cordoned brokers, so add this one as fenced if it is down.
             if cordoned(image).contains(&broker) && !node.cluster.is_alive(broker) {
                 placement.fenced.push(broker);
             }
@@ -42,7 +43,7 @@ impl Node {
         let moving = async {
             while self.controller.read(has_replicas) && changes.changed().await.is_ok() {}
         };
-        // The caller reports the replicas that remain.
+        // Ignore a timeout, because the caller reports any remaining replicas.
         let _ = tokio::time::timeout(MOVE_TIME_MAX, moving).await;
     }
 }
@@ -66,7 +67,8 @@ fn moves(image: &Image, placement: &Placement, broker: i32) -> Vec<MetadataRecor
         let mut target: Vec<i32> = replicas.to_vec();
         target.retain(|id| *id != broker);
         if target.is_empty() {
-            // The brokers create the metrics topic again. Silences would be lost for good.
+            // This is the only replica. Delete the metrics topic, which the brokers recreate, but
+            // not the notifier's topic, whose silences would be lost.
             let topic_id = topic.topic_id;
             let removed = MetadataRecord::TopicRemoved { topic_id };
             records.extend((topic.name == METRICS_TOPIC).then_some(removed));

@@ -9,7 +9,8 @@ use crate::controller::implied_retention::{implied, keep_tables};
 use crate::controller::record::MetadataRecord;
 use crate::controller::topic_configs::TopicConfigs;
 
-/// The topic keeps its cleanup policy and its retention, so that no record expires sooner.
+/// Returns the records that remove the job of topic `name`. The topic keeps its cleanup policy and
+/// retention, so that no record expires sooner.
 pub(super) fn detach(
     image: &Image,
     name: &str,
@@ -22,7 +23,7 @@ pub(super) fn detach(
     for (name, value) in implied(image, &layers, topic) {
         configs.entry(name).or_insert(value);
     }
-    // Without a job, `auto` would age results by their event time.
+    // Set the clock to `write`, because without a job `auto` would expire results by event time.
     let is_auto = configs
         .get(RETENTION_CLOCK)
         .is_none_or(|it| it.trim() == "auto");
@@ -32,7 +33,7 @@ pub(super) fn detach(
     configs.retain(|name, _| !is_job_setting(name));
     let mut records = keep_tables(image, &layers, topic_id);
     records.push(MetadataRecord::TopicConfigs { topic_id, configs });
-    // The next job of the topic must not find this state.
+    // Delete the job's internal topics, so that a later job does not inherit its state.
     for internal in image.topics() {
         if job_of(&internal.name).is_some_and(|(job, _)| job == name) {
             let topic_id = internal.topic_id;

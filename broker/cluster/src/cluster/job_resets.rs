@@ -1,4 +1,4 @@
-//! Decides what a reset does with the earlier results, and with the jobs that read them.
+//! Decides how a job reset treats the earlier results, and the jobs that read them.
 
 use streamgauge_aggregates::window::WindowAssigner;
 use streamgauge_catalog::catalogue;
@@ -25,7 +25,7 @@ use crate::controller::implied_retention::RETENTION_BYTES;
 use crate::controller::job_gaps::JobGaps;
 use crate::controller::record::MetadataRecord;
 
-/// Ends the message of a [harmful](Rejection::Harmful) reset.
+/// The suffix of the error message for a [harmful](Rejection::Harmful) reset.
 pub const FORCE_HELP: &str = "; help: to recompute anyway, add --force";
 
 /// Why a change of a job is refused.
@@ -52,10 +52,11 @@ impl From<Rejection> for Refusal {
     }
 }
 
-/// A reset, and who asks for it.
+/// A reset request, from a client or caused by a reset of the job's source.
 pub(super) struct Request {
     pub reset: Reset,
-    /// True if the job's source replaces all its rows. The reset is then forced if that one is.
+    /// True if a reset of the source, which replaces all its rows, caused this one. This reset is
+    /// then forced if the source's is.
     pub follows_source: bool,
 }
 
@@ -69,7 +70,7 @@ impl Request {
 }
 
 impl JobChange<'_> {
-    /// Makes a reset of the new version.
+    /// Configures `version` as a reset. Fails if the reset is invalid, or harmful and not forced.
     pub(super) fn make_reset(
         &self,
         version: &mut Version,
@@ -83,9 +84,10 @@ impl JobChange<'_> {
         check_position(image, declared, &reset.from)?;
         version.begin = Begin::Reset(reset.from.clone());
         self.choose_clearing(version, reset);
-        // The source's force is no reason to lose windows here.
+        // A force inherited from the source's reset must not make this job lose windows.
         let takes_parts = reset.is_forced && !request.follows_source;
-        // In an adopted topic, other producers' records may look like stale results.
+        // Unless forced, do not replace stale results in an adopted topic, where other producers'
+        // records may look like them.
         if let Some(plan) = catalogue::plan(self.new)
             && (reset.is_forced || !is_adopted && !may_have_lost_any_record(image, &plan))
         {
@@ -105,7 +107,8 @@ impl JobChange<'_> {
         if !reset.is_forced {
             self.check_harm(version, reset, is_adopted)?;
         }
-        // An earlier reset may not have got through its history.
+        // Take earlier versions into account, as a previous reset may not have finished its
+        // backfill.
         let past_to_ms = earlier.iter().filter_map(Version::past_to_ms).max();
         version.written_to_ms = (reset.written_to_ms)
             .and(reset.written_to_ms.max(past_to_ms))
@@ -115,7 +118,7 @@ impl JobChange<'_> {
         } else if reset.from == Position::Earliest && version.is_replacing_results() {
             let has_all_rows = match request.follows_source {
                 true => !reset.is_forced && self.versions.knows_sources(),
-                // This reset takes the place of one that is under way.
+                // Inherit the flag from an unfinished reset that this one replaces.
                 false => (earlier.last())
                     .is_some_and(|it| it.replaces_all_windows && it.is_replacing_results()),
             };
@@ -136,13 +139,14 @@ impl JobChange<'_> {
             return;
         }
         let is_table = |job| catalogue::plan(job).is_some_and(|it| it.maintains_table());
-        // Only the readers of a table take its tombstones.
+        // When a table becomes a non-table, truncate the log unless jobs read it and need
+        // tombstones.
         let ends_table =
             is_table(self.old) && !is_table(self.new) && image.readers(self.name).next().is_none();
         let has_appended_rows = replaces_rows && (self.appends(self.old) || self.appends(self.new))
             || earlier.iter().any(Version::is_rewriting_log);
-        // A tombstone has its row's timestamp, so nothing orders it against another partition's
-        // row.
+        // Also truncate the log if keys may change partitions. A tombstone has its row's timestamp,
+        // so it cannot be ordered against the row in another partition.
         let moves_rows =
             replaces_rows && !is_table(self.new) && self.versions.spreads_keys(version.partitions);
         match may_replace {
@@ -154,7 +158,7 @@ impl JobChange<'_> {
         }
     }
 
-    /// True if the rows of the job have no keys by which they could be replaced.
+    /// Whether the job's output is append-only: its rows have no keys by which to replace them.
     fn appends(&self, job: &StoredJob) -> bool {
         catalogue::plan(job).is_some_and(|it| it.writes_records() && !it.writes_upserts())
             && revisions_of(self.image, self.name, job).is_none()
@@ -185,10 +189,11 @@ impl JobChange<'_> {
             return Err(Rejection::Harmful(harm));
         }
         if version.deletes_records() {
-            // See `follow`.
+            // Skip the checks of reading jobs, because `follow` resets those too.
             return Ok(());
         }
-        // A narrower reset would end the one that has yet to delete the stale results.
+        // A reset that does not start at `earliest` would interrupt an earlier one that has yet to
+        // delete the stale results.
         let interrupts = reset.from != Position::Earliest
             && (self.versions.all().iter()).any(Version::is_replacing_results);
         let has_other_keys = !clears_topic
@@ -204,7 +209,8 @@ impl JobChange<'_> {
         }
     }
 
-    /// A job that tells these windows apart by their keys, if the new keys no longer name them.
+    /// Returns a downstream job that distinguishes this topic's windows by key, if the new keys no
+    /// longer identify the window.
     fn reader_by_key(&self) -> Option<&str> {
         let identity = |job: &StoredJob| {
             let plan = catalogue::plan(job).filter(|it| it.keeps_latest_only())?;
@@ -232,8 +238,8 @@ impl JobChange<'_> {
     }
 }
 
-/// Resets the jobs that read a topic whose records a reset deletes, since no tombstone tells them.
-/// Adds their records to those of that reset, before the last.
+/// Also resets the jobs that read `source`, whose reset deletes records without tombstones. Their
+/// metadata records are inserted into `records` before the last one.
 pub(super) fn follow(
     image: &Image,
     placement: &Placement,
@@ -260,7 +266,7 @@ pub(super) fn follow(
             Some(why) => return Err(counted_twice(job, &format!(", since {why}"))),
             None => {}
         }
-        // The job is bound to its source as that will be.
+        // Bind the reading job against the image as it will be after the source's reset.
         let after = after.get_or_insert_with(|| {
             let mut after = image.clone();
             records.iter().for_each(|it| after.apply(it.clone()));
@@ -282,7 +288,7 @@ pub(super) fn follow(
             !matches!(record, MetadataRecord::TopicConfigs { topic_id, configs }
                 if image.topic_by_id(*topic_id).is_some_and(|it| it.configs == *configs))
         });
-        // Otherwise other bindings would make the author of the reset the job's owner.
+        // Keep the job's owner, or changed bindings would transfer it to the reset's author.
         if let Some(MetadataRecord::TopicConfigs { topic_id: id, .. }) = own.last()
             && *id == topic_id
         {
@@ -297,7 +303,8 @@ pub(super) fn follow(
     Ok(records)
 }
 
-/// Why a reset of this job would not give its results again, although `source` gets all its rows.
+/// Returns why resetting this job would not reproduce its results, even though `source` is fully
+/// rewritten. `None` if the reset is safe.
 fn obstacle(
     image: &Image,
     topic: &Topic,
@@ -309,14 +316,15 @@ fn obstacle(
     let config = |topic: &str, name: &str| Some(image.topic(topic)?.configs.get(name)?.as_str());
     let policy =
         |topic: &str| CleanupPolicy::parse(config(topic, "cleanup.policy").unwrap_or("delete"));
-    // The controller knows no log's start. A lookup needs only the last row of each key.
+    // The controller does not know log start offsets, so assume that other inputs have lost
+    // records. A lookup input that is only compacted is safe, as it needs only each key's last row.
     let may_lack_records = plan.inputs().into_iter().any(|(input, time)| {
         input.topic != source && (time.is_some() || policy(&input.topic).delete)
     });
     let may_lose_rows = policy(source).compact && !plan.reads_as_changelog(source)
         || config(source, RETENTION_BYTES).is_some_and(|it| it != "-1")
         || config(source, RETENTION_CLOCK) == Some("record");
-    // Windows keep the results that they cannot compute again.
+    // Windowed jobs are exempt, because they keep the results that they cannot recompute.
     let has_other_rows = (plan.writes_records() || plan.maintains_table())
         && (image.job_gaps(topic.topic_id).former_source.is_some()
             || (image.versions_of(topic.topic_id)).is_some_and(|it| !it.knows_sources()));
@@ -340,7 +348,7 @@ fn counted_twice(reader: &Declaration, why: &str) -> Rejection {
     ))
 }
 
-/// True if compaction may have removed records of any window of the plan.
+/// Whether compaction of a source topic may have removed records from any of the plan's windows.
 fn may_have_lost_any_record(image: &Image, plan: &Plan) -> bool {
     let mut streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
     streams.any(|(source, _)| {
@@ -386,9 +394,9 @@ fn check_position(
     })
 }
 
-/// Fails if a job would count the results of a reset beside those that they replace. Alert rules
-/// do not. Nor do jobs that take revisions, unless the new results have other keys; but these jobs
-/// then write their own results again.
+/// Fails if a downstream job would count a reset's results in addition to those that they replace.
+/// Alert rules are safe. So are jobs that accept revisions, unless the new results have different
+/// keys; these jobs rewrite their own results, so their readers are checked too.
 pub(super) fn check_readers(
     image: &Image,
     topic: &str,
@@ -402,7 +410,8 @@ pub(super) fn check_readers(
             if job.sources().all(|read| read.topic != source) || rewritten.contains(&job.topic) {
                 continue;
             }
-            // By a clock, a recomputed result falls into another window than the one before it.
+            // Clock-based windows cannot apply revisions: a recomputed result falls into another
+            // window.
             let takes_revisions = revisions_of(image, &job.topic, &job.stored()).is_some()
                 && (job.select.is_some() || job.time.clock.is_none())
                 || catalogue::plan(job.stored())

@@ -7,11 +7,11 @@ use streamgauge_physical_plan::plan::Plan;
 
 use crate::controller::implied_retention::{RETENTION_BYTES, RETENTION_MS, is_stated};
 
-/// For each partition.
+/// The default `retention.bytes`, per partition.
 const HISTORY_BYTES: i64 = 10 << 30;
 
-/// Bounds a new topic of windowed results or alerts by size alone, unless its configs or the
-/// broker's settings have a retention time. Its sources may be gone long before it.
+/// Gives a new topic of windowed results or alerts size-based retention only, unless its configs or
+/// the broker's settings specify a retention time. Its source records may expire long before.
 pub fn default_retention(
     configs: &mut ConfigMap,
     layers: &BrokerLayers<'_>,
@@ -29,8 +29,8 @@ pub fn default_retention(
     }
 }
 
-/// False for tables, which do not expire, and for single records, which may be as many as the
-/// source's.
+/// Whether the job writes windowed results or alerts. False for tables, which do not expire, and
+/// for per-record output, which may be as large as the source.
 fn writes_history(definition: &Definition, find: &impl Fn(&str) -> SourceTopic) -> bool {
     let Some(job) = definition.job() else {
         return false;

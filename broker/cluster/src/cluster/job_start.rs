@@ -1,8 +1,8 @@
-//! Fixes the offsets that `latest` means for a job, in the same metadata write that declares it.
+//! Pins the offsets that `latest` means for a job, in the same metadata write that declares it.
 //!
 //! The job may start much later: its source may not exist yet, or its broker may be busy or down.
-//! All records that are produced after the declaration count nevertheless. For the same reason,
-//! that write says which incidents are history to an alert rule.
+//! It must still process all records produced after the declaration. For the same reason, that
+//! write also records the cutoff before which an alert rule's incidents are historical.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +16,10 @@ use crate::controller::image::Image;
 use crate::controller::job_steps::producer_ids_of;
 use crate::controller::record::MetadataRecord;
 
-/// Stands for an end offset that is not known. The job then begins at the end that it finds.
+/// The placeholder for an unknown end offset. The job then uses the log's end when it starts.
 pub const UNKNOWN_END: i64 = i64::MAX;
 
-/// The source topics that a version with this declaration reads from their ends.
+/// Returns the source topics that a version with this declaration starts reading at `latest`.
 pub fn latest_sources(declaration: &StoredJob, reset: Option<&Position>) -> Vec<String> {
     let Some(declared) = catalogue::declaration(declaration) else {
         return Vec::new();
@@ -31,7 +31,7 @@ pub fn latest_sources(declaration: &StoredJob, reset: Option<&Position>) -> Vec<
     sources.map(|source| source.topic.clone()).collect()
 }
 
-/// For alert rules: all topics that lead to them. Empty for any other job.
+/// Returns all transitive source topics of a job with alert rules, and none for any other job.
 pub fn upstream_of_rules(
     declaration: &StoredJob,
     find: &dyn Fn(&str) -> SourceTopic,
@@ -40,7 +40,7 @@ pub fn upstream_of_rules(
     rules.map_or_else(BTreeSet::new, |_| upstream(declaration, find))
 }
 
-/// All topics that lead to a job.
+/// Returns all transitive source topics of a job.
 pub fn upstream(declaration: &StoredJob, find: &dyn Fn(&str) -> SourceTopic) -> BTreeSet<String> {
     let mut topics = BTreeSet::new();
     let mut jobs = Vec::from_iter(catalogue::declaration(declaration));
@@ -57,8 +57,9 @@ pub fn upstream(declaration: &StoredJob, find: &dyn Fn(&str) -> SourceTopic) -> 
 /// Takes the records of [`super::job_versions::with_versions`]. If they declare a version that
 /// starts at `latest`, adds the end offsets of its sources to it.
 ///
-/// `ends` were fetched just before. Without them, only the topics and partitions that are created
-/// later have a fixed start. `find` also knows the jobs that this write declares.
+/// `ends` holds end offsets that were just fetched. Without them, only topics and partitions that
+/// are created later have a fixed start. `find` must also resolve the jobs that this write
+/// declares.
 pub fn with_latest(
     (image, find): (&Image, &dyn Fn(&str) -> SourceTopic),
     (ends, now_ms): (Option<&Offsets>, i64),
@@ -124,7 +125,8 @@ pub fn with_latest(
     if !is_first || latest.is_none() && of_rules.is_none() {
         return records;
     }
-    // A first version is stored only for this. Like every stored one, it has its own producer ids.
+    // A first version is normally implicit. Store it to record these offsets, and reserve its own
+    // producer ids, which every stored version has.
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
     let count = producer_ids_of(&declaration, partitions);
     let history_ends = history_ends(of_rules);

@@ -38,7 +38,8 @@ pub fn added_partitions(topic: &Topic, declaration: &str) -> Option<usize> {
         .filter(|added| *added > 0)
 }
 
-/// Returns a record that creates a topic or sets its configs, after those that must precede it.
+/// Takes a record that creates a topic or sets its configs, and returns it preceded by the job
+/// version records that it requires.
 pub fn with_versions(
     image: &Image,
     placement: &Placement,
@@ -48,7 +49,7 @@ pub fn with_versions(
     decide(image, placement, record, None, next_producer_id)
 }
 
-/// `request` takes the place of the config `aggregation.reset`.
+/// Implements `with_versions`. If set, `request` overrides the config `aggregation.reset`.
 pub(super) fn decide(
     image: &Image,
     placement: &Placement,
@@ -89,7 +90,8 @@ pub(super) fn decide(
     let topic = image.topic_by_id(topic_id);
     if let Some(topic) = topic.filter(|it| job_in(&it.configs).is_some()) {
         check_resume(topic, configs)?;
-        // Only `false` or a detachment ends an adoption, since the topic is then compacted.
+        // Keep `aggregation.adopted` if it is omitted. Only `false` or a detachment ends an
+        // adoption, because the topic is then compacted.
         if let Some((name, value)) = topic.configs.get_key_value(AGGREGATION_ADOPTED) {
             configs.entry(name.clone()).or_insert_with(|| value.clone());
         }
@@ -137,7 +139,7 @@ pub(super) fn decide(
     }
 }
 
-/// The job that a topic has, and the one that it is to get.
+/// A change from a topic's current job, `old`, to the job `new`.
 pub(super) struct JobChange<'a> {
     pub image: &'a Image,
     pub name: &'a str,
@@ -145,13 +147,14 @@ pub(super) struct JobChange<'a> {
     partitions: i32,
     pub old: &'a StoredJob,
     pub new: &'a StoredJob,
-    /// As they are before the change.
+    /// The job's versions before the change.
     pub versions: Versions,
     pub has_run: bool,
 }
 
 impl JobChange<'_> {
-    /// The records for a job that is new, or that keeps its version.
+    /// Returns the records for a job that is new or keeps its version. `None` if it needs a
+    /// handover.
     fn without_handover(&self, next_producer_id: &mut i64) -> Option<Vec<MetadataRecord>> {
         let (image, topic_id, old, new) = (self.image, self.topic_id, self.old, self.new);
         if image.topic_by_id(topic_id).is_none()
@@ -180,7 +183,7 @@ impl JobChange<'_> {
         Some(vec![MetadataRecord::JobVersions { topic_id, versions }])
     }
 
-    /// The records that add a version: a reset, or else one that takes over at a cut.
+    /// Returns the records that add a version: a reset if requested, or else a handover at a cut.
     fn hand_over(
         &self,
         placement: &Placement,
@@ -213,7 +216,7 @@ impl JobChange<'_> {
         versions.note_reset();
         versions.has_changed_keys = !clears_topic && self.has_changed_keys();
         if let Some(request) = request.filter(|it| it.follows_source) {
-            // They would count the new rows of the source beside the earlier ones.
+            // End the earlier versions, which would count the source's new rows on top of the old.
             versions.end_earlier();
             if request.reset.is_forced && !clears_topic {
                 versions.forget_sources();
@@ -227,8 +230,8 @@ impl JobChange<'_> {
         }
         let has_new_gaps = self.has_run && gaps != *image.job_gaps(topic_id);
         let gaps = has_new_gaps.then_some(MetadataRecord::JobGaps { topic_id, gaps });
-        // The versions come before the configs: without them, the old state would be taken for the
-        // new declaration's.
+        // Write the versions before the configs, or the old state would be mistaken for the new
+        // declaration's.
         let first = [
             reserve_producer_ids(self.new, wanted, next_producer_id),
             MetadataRecord::JobVersions { topic_id, versions },
@@ -238,7 +241,7 @@ impl JobChange<'_> {
 
     fn make_cut(&self, version: &mut Version) -> Result<(), String> {
         let (name, old, new) = (self.name, self.old, self.new);
-        // The change would begin the reset again, which nobody has asked for.
+        // Reject the change during a reset, because it would restart the reset unintentionally.
         if let [_, .., newest] = self.versions.all()
             && let Begin::Reset(from) = &newest.begin
         {
@@ -254,7 +257,8 @@ impl JobChange<'_> {
                 }
             })?;
         }
-        // A cut computes nothing anew, so it does not make up for a reset of the source.
+        // Keep `origin_version`: a handover recomputes nothing, so results stay outdated after a
+        // reset of the source.
         let before = self.versions.all().last().and_then(|old| old.revisions);
         if let Some((revisions, before)) = version.revisions.as_mut().zip(before) {
             revisions.origin_version = before.origin_version;
@@ -262,7 +266,8 @@ impl JobChange<'_> {
         Ok(())
     }
 
-    /// A source that the version with this first producer id no longer reads.
+    /// Returns a source topic that the old job reads and the new one does not. `producers_to` is
+    /// the new version's first producer id.
     fn former_source(&self, producers_to: i64) -> Option<FormerSource> {
         let [old, new] = [self.old, self.new].map(catalogue::declaration);
         let (old, new) = (old?, new?);
@@ -276,8 +281,8 @@ impl JobChange<'_> {
         })
     }
 
-    /// True if the new job may lack windows that compaction has removed from the topic. They get no
-    /// tombstone, so its readers would keep them.
+    /// Whether the new job may not rewrite some windows that compaction has removed from the topic.
+    /// Those get no tombstone, so the topic's readers would keep them.
     pub fn may_leave_compacted_windows(&self) -> bool {
         let topic = self.image.topic(self.name);
         let policy = topic.and_then(|it| it.configs.get("cleanup.policy"));
@@ -288,9 +293,9 @@ impl JobChange<'_> {
             && changed.iter().any(|part| part != "aggregate")
     }
 
-    /// True if the new job has other groups or windows than an earlier one.
+    /// Whether the new job's grouping, window or key differs from that of an earlier version.
     pub fn has_changed_keys(&self) -> bool {
-        // Another planner changes no keys.
+        // Compare in the same state format, because a different planner alone changes no keys.
         let old = self.new.state_format.apply_to(self.old);
         let changed = parts_for_new_version(self.name, &old, self.new, self.partitions);
         self.versions.has_changed_keys
@@ -305,8 +310,8 @@ fn reserve_producer_ids(job: &StoredJob, partitions: i32, next: &mut i64) -> Met
     }
 }
 
-/// The job that a topic gets if the text `new` is applied now. A job keeps its bindings, its
-/// layout and its state format as long as it keeps its state.
+/// Returns the stored job that results from applying the declaration `new` to a topic. A job keeps
+/// its bindings, layout and state format as long as it keeps its state.
 pub fn job_for(
     image: &Image,
     name: &str,
@@ -328,7 +333,8 @@ pub fn job_for(
         true => binding::with_defaults(job, &find),
         false => binding::with_defaults_of_level_34(job, &find),
     };
-    // A job that drops late records says so, unless it is still to get that field.
+    // A job that drops late records must declare `allowed_lateness`. Exempt an existing job that
+    // gets that field only when `metadata.version` is raised.
     let is_unstated = !image.supports(Feature::RevisedRows)
         && kept.is_some_and(|old| with_defaults(old.clone()) != *old);
     let has_defaults = |job: &StoredJob| {
@@ -352,7 +358,7 @@ pub fn job_for(
     if image.supports(Feature::RevisedRows) {
         binding::check_lateness(&bound, &find)?;
     }
-    // A pattern that is only written differently is bound anew, but the state stays where it is.
+    // If a pattern is merely spelt differently, rebind it but keep the job's state and layout.
     for bound in [&bound, &with_retention(bound.clone())] {
         if let Some(old) = kept
             && parts_for_new_version(name, old, bound, partitions).is_empty()
@@ -376,15 +382,16 @@ fn may_change_in_place(image: &Image, name: &str) -> bool {
     image.topic(name).is_some_and(is_settled)
 }
 
-/// [`job_for`] with the partitions that the topic has. The controller refuses a text that cannot
-/// be bound, so such a one is returned as it is.
+/// Calls [`job_for`] with the topic's current partition count. A declaration that cannot be bound
+/// is returned unchanged, since the controller rejects it.
 pub fn job_as_bound(image: &Image, name: &str, new: &str, is_reset: bool) -> StoredJob {
     let partitions = image.topic(name).map_or(1, |topic| topic.partitions.len());
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
     job_for(image, name, new, partitions, is_reset).unwrap_or_else(|_| StoredJob::new(new))
 }
 
-/// How a new version of a job takes the revisions of its source; `None` if it appends.
+/// Returns how a new job version consumes its source's revised results, or `None` if it treats the
+/// source as append-only.
 pub(super) fn revisions_of(
     image: &Image,
     topic: &str,

@@ -23,13 +23,13 @@ use crate::controller::Controller;
 /// A broker without updates responds after this time.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// The request timeout. A lost connection is noticed at once, without it.
+/// The request timeout. A lost connection is detected immediately, independently of this.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// The retry interval after a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Keeps this broker's table up to date with its partitions. Never ends.
+/// Keeps this broker's leader table in step with its local partitions. Never returns.
 pub async fn announce(cluster: Arc<Cluster>, topics: Arc<TopicRegistry>) {
     let mut changes = cluster.changes.subscribe();
     loop {
@@ -62,14 +62,14 @@ fn state(topics: &TopicRegistry, key: PartitionKey) -> Option<State> {
     })
 }
 
-/// Keeps copies of the tables of all other brokers. Returns when the controller stops.
+/// Polls all other brokers to maintain copies of their leader tables, until the controller stops.
 pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<BrokerConfig>) {
     let mut metadata = controller.changes();
     let mut asked = BTreeSet::new();
     let mut answers = FuturesUnordered::new();
     loop {
         metadata.borrow_and_update();
-        // A new cluster has initial voters before it has registered brokers.
+        // Include the initial voters, which a new cluster has before any broker is registered.
         let mut others = BTreeSet::from_iter(config.voters());
         others.extend(controller.read(|image| image.broker_ids()));
         others.remove(&config.node_id);
@@ -96,7 +96,8 @@ pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
                         clock::current().hear(other, page.clock_ms);
                         cluster.write_copies(|copies| copies.take(other, page));
                     } else if controller.read(|it| it.voters().is_some_and(|it| *it == [config.node_id])) {
-                        // After `recover`, the lost brokers are still registered.
+                        // This is the only voter, as after `recover`. Stop waiting for the clocks
+                        // of lost brokers, which are still registered.
                         clock::current().stop_waiting();
                     }
                     answers.push(ask(&cluster, other));
@@ -117,7 +118,7 @@ async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
     let answer = cluster.ask(broker, &request, ANSWER_TIME_MAX).await;
     let page = answer
         .ok()
-        // If this process was frozen meanwhile, the other broker's clock would look slow.
+        // Discard a late response: if this process was frozen, the peer's clock would look slow.
         .filter(|_| asked_at.elapsed() <= ANSWER_TIME_MAX)
         .and_then(|page| serde_json::from_slice(&page).ok());
     if page.is_none() {
@@ -128,7 +129,7 @@ async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
 }
 
 impl Cluster {
-    /// Answers another broker's request for updates. `known` is a [`Position`] in JSON.
+    /// Serves a long poll of another broker for updates. `known` is a [`Position`] in JSON.
     pub async fn leader_updates(&self, known: &[u8]) -> Bytes {
         // Without a readable position the other broker gets the whole table.
         let known: Position = serde_json::from_slice(known).unwrap_or_default();

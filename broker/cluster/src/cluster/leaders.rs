@@ -1,11 +1,12 @@
-//! The tables by which brokers tell each other who leads, whom they reach, and what is offline.
+//! Tables through which brokers share their leaderships, connections and offline replicas.
 //!
-//! Each broker has one [`Table`] of its own state, and each change of it gets the next version. The
-//! other brokers keep [`Copies`]. They say which version they know and get what is newer, in pages.
-//! A copy that misses a page asks for it again, so a lost message never leaves it behind for good.
+//! Each broker has one [`Table`] of its own state, whose version increases with each change. The
+//! other brokers keep [`Copies`]: they send the version that they have and receive the newer rows,
+//! in pages. A missed page is requested again, so a lost message never leaves a copy stale for
+//! good.
 //!
-//! A broker that starts again begins a new incarnation of its table, and copies begin anew with it.
-//! If several brokers claim to lead a partition, the one with the highest epoch counts.
+//! A restarted broker begins a new incarnation of its table, which resets all copies of it. If
+//! several brokers claim to lead a partition, the one with the highest epoch wins.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -15,11 +16,11 @@ use streamgauge_process::ids::base64;
 use streamgauge_replica::shard::view::PartitionKey;
 use uuid::Uuid;
 
-/// The most partitions in one page. Each takes about 100 bytes.
+/// The maximum number of partitions in one page. Each takes about 100 bytes.
 const PAGE_LENGTH_MAX: usize = if cfg!(test) { 3 } else { 4_096 };
 
-/// A table keeps as many withdrawn rows as others, and at least so many, for copies that have not
-/// heard of them. A copy that is further behind begins anew, which costs no more.
+/// A table keeps as many withdrawn rows (tombstones) as live ones, and at least this many, for
+/// copies that lag. A copy that is further behind is rebuilt, which costs no more.
 const WITHDRAWN_KEPT_MIN: usize = if cfg!(test) { 2 } else { 256 };
 
 /// The leadership of one partition.
@@ -27,11 +28,11 @@ const WITHDRAWN_KEPT_MIN: usize = if cfg!(test) { 2 } else { 256 };
 pub struct Leadership {
     pub leader: i32,
     pub leader_epoch: i32,
-    /// Broker ids, the leader's among them.
+    /// The broker ids of the in-sync replicas, including the leader.
     pub in_sync: Vec<i32>,
 }
 
-/// The state of a partition on the broker whose table has it.
+/// The state of a partition on the broker that owns the table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
@@ -41,13 +42,13 @@ pub enum State {
     Offline,
 }
 
-/// A partition in a table, and in a page.
+/// The entry for one partition in a table or a page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Row {
     #[serde(with = "base64")]
     topic: Uuid,
     partition: i32,
-    /// `None` withdraws what was told before.
+    /// `None` is a tombstone: it withdraws the partition's earlier state.
     state: Option<State>,
 }
 
@@ -60,21 +61,22 @@ impl Row {
     }
 }
 
-/// How far a copy is behind its table. The default is a copy without anything.
+/// How much of a table a copy has received. The default is the position of an empty copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     #[serde(with = "base64")]
     incarnation: Uuid,
-    /// All changes up to this one are known.
+    /// The copy has all changes up to this version.
     version: u64,
-    /// The table's version when the copy began. The copy never had rows that were withdrawn before.
+    /// The table's version when the copy was started. The copy never had the rows that were
+    /// withdrawn before this version.
     begun: u64,
 }
 
-/// The rows of a table that follow a position, or the first of them.
+/// The rows of a table that changed after a position, up to `PAGE_LENGTH_MAX` of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// The position that the page follows. `None` if the copy begins anew with this page.
+    /// The position that the page follows. `None` if the copy must be cleared first.
     after: Option<Position>,
     upto: Position,
     reached: BTreeSet<i32>,
@@ -83,12 +85,12 @@ pub struct Page {
     pub(super) clock_ms: i64,
 }
 
-/// The state of this broker, for the others.
+/// This broker's partition states and connections, which the other brokers copy.
 #[derive(Debug)]
 pub struct Table {
     incarnation: Uuid,
     version: u64,
-    /// By the version of their last change.
+    /// The rows, keyed by the version of their last change.
     rows: BTreeMap<u64, Row>,
     versions: HashMap<PartitionKey, u64>,
     /// The versions of withdrawn rows.
@@ -99,7 +101,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// Each start needs an incarnation that was never used before.
+    /// Creates an empty table. `incarnation` must be unique to this start of the broker.
     pub fn new(incarnation: Uuid) -> Self {
         Self {
             incarnation,
@@ -112,7 +114,7 @@ impl Table {
         }
     }
 
-    /// Notes whether this broker reaches another one. Returns whether the table has changed.
+    /// Records whether this broker is connected to `broker`. Returns true if that is a change.
     pub fn set_reached(&mut self, broker: i32, is_reached: bool) -> bool {
         let has_changed = match is_reached {
             true => self.reached.insert(broker),
@@ -122,7 +124,7 @@ impl Table {
         has_changed
     }
 
-    /// Notes the state of a partition; `None` withdraws it. Returns whether the table has changed.
+    /// Sets the state of a partition; `None` withdraws it. Returns whether the table changed.
     pub fn set(&mut self, partition: PartitionKey, state: Option<State>) -> bool {
         let before = self.versions.get(&partition).copied();
         let told = before.and_then(|version| self.rows.get(&version)?.state.as_ref());
@@ -260,13 +262,13 @@ impl Copies {
         states.filter_map(|(key, state)| matches!(state, State::Led { .. }).then_some(*key))
     }
 
-    /// Whether a broker has told that its replica of the partition is offline.
+    /// Whether a broker has reported that its replica of the partition is offline.
     pub fn is_offline(&self, broker: i32, partition: PartitionKey) -> bool {
         let copy = self.by_broker.get(&broker);
         copy.and_then(|copy| copy.states.get(&partition)) == Some(&State::Offline)
     }
 
-    /// The brokers that have told that they reach the given one.
+    /// The brokers that have reported a connection to `broker`.
     pub fn who_reach(&self, broker: i32) -> impl Iterator<Item = i32> {
         let copies = self.by_broker.iter();
         copies

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 pub struct Losses {
     /// A broker that has never been reached counts as lost at this time.
     started_ms: i64,
-    /// `None` while the connection stands.
+    /// The time of the loss, by broker id. `None` while that broker is connected.
     lost_ms: BTreeMap<i32, Option<i64>>,
 }
 
@@ -22,7 +22,7 @@ impl Losses {
         *lost_ms = (!is_reached).then(|| lost_ms.unwrap_or(now_ms));
     }
 
-    /// For how long a broker has not been reached.
+    /// How long `broker` has been disconnected, or 0 if it is connected.
     pub fn away_ms(&self, broker: i32, now_ms: i64) -> i64 {
         let lost_ms = self.lost_ms.get(&broker).copied();
         now_ms - lost_ms.map_or(self.started_ms, |lost_ms| lost_ms.unwrap_or(now_ms))

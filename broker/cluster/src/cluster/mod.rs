@@ -1,7 +1,6 @@
-//! This broker among the others: which brokers lead, which are alive, and the requests between
-//! them.
+//! This broker's view of the cluster: leaders, live brokers, and inter-broker requests.
 //!
-//! A broker alone is a cluster of one. It takes the same paths, but has no other broker to send to.
+//! A standalone broker is a cluster of one. It runs the same code, but has no peers.
 
 pub mod append_times;
 pub mod auto_upgrade;
@@ -125,7 +124,7 @@ impl Transport for Peers {
     }
 }
 
-/// The other brokers, as this one reaches them.
+/// This broker's connections to the other brokers, and the state that they have reported.
 pub struct Cluster {
     save_points: save_points::SavePoints,
     node_id: i32,
@@ -136,19 +135,19 @@ pub struct Cluster {
     copies: RwLock<Copies>,
     losses: Mutex<Losses>,
     vanished: Mutex<vanished::Vanished>,
-    /// The changes of partitions on this broker, from which the table is kept up to date.
+    /// Changes of local partitions, which are used to keep `table` up to date.
     pub changes: Arc<Changes>,
-    /// The bounds on what the shards send to lagging replicas.
+    /// The replication quotas, which limit what the shards send to lagging replicas.
     pub quotas: Arc<ReplicationQuotas>,
     pub backlogs: Arc<Backlogs>,
-    /// The free space of this broker's disk. Not set if the broker keeps no floor.
+    /// The free space of this broker's disk. Unset if no minimum of free space is enforced.
     pub space: OnceLock<Arc<Space>>,
     pub dead_letter_failures: DeadLetterFailures,
-    /// The reason for which the other brokers refuse this one for good.
+    /// Set to the reason once the other brokers have permanently rejected this one.
     disowned: watch::Sender<Option<String>>,
     generations: OnceLock<Arc<Generations>>,
     pub earlier_peers: earlier_peers::EarlierPeers,
-    /// Whether this broker's countdown to the next level is over.
+    /// Whether this broker's countdown to the automatic feature level upgrade has ended.
     is_upgrade_due: AtomicBool,
 }
 
@@ -174,7 +173,7 @@ impl Cluster {
         }
     }
 
-    /// Gives access to the other brokers. Called once, at start; before that no message leaves.
+    /// Sets the transport to the other brokers. Called once, at start; no message is sent before.
     pub fn connect(&self, peers: Arc<dyn Transport>) {
         let _ = self.peers.set(peers);
     }
@@ -183,8 +182,8 @@ impl Cluster {
         self.peers.get()
     }
 
-    /// Called when another broker says that this one's node id belongs to another data directory,
-    /// or to a later state of this one.
+    /// Marks this broker as rejected. Called when another broker reports that this node id belongs
+    /// to another data directory, or to a later state of this directory.
     pub fn disown(&self, reason: &str) {
         self.disowned.send_replace(Some(reason.to_owned()));
     }
@@ -196,12 +195,12 @@ impl Cluster {
             if let Some(reason) = told.borrow_and_update().clone() {
                 return reason;
             }
-            // The sender lives as long as this does.
+            // This cannot fail, because `self` owns the sender.
             drop(told.changed().await);
         }
     }
 
-    /// Whether this broker reaches the other one.
+    /// Whether `broker` is this broker, or is directly connected to it.
     pub fn is_alive(&self, broker: i32) -> bool {
         broker == self.node_id
             || self
@@ -210,23 +209,24 @@ impl Cluster {
                 .is_some_and(|peers| peers.is_connected(broker))
     }
 
-    /// Whether this broker reaches the other one, or reaches a third one that does.
+    /// Whether `broker` is reachable, either directly or through a third broker.
     pub fn is_there(&self, broker: i32) -> bool {
         self.is_alive(broker) || self.way_to(broker).is_some()
     }
 
-    /// Whether this broker has reached the other one within that time, or has started within it.
+    /// Whether `broker` was connected within the last `time_ms`, or this broker started within that
+    /// time.
     pub fn was_alive_within(&self, broker: i32, time_ms: i64) -> bool {
         let losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
         losses.away_ms(broker, clock::steady_ms()) < time_ms
     }
 
-    /// Whether only a third broker reaches the other one.
+    /// Whether `broker` is reachable only through a third broker.
     pub fn is_there_for_others(&self, broker: i32) -> bool {
         !self.is_alive(broker) && self.way_to(broker).is_some()
     }
 
-    /// A third broker through which the other one can be reached.
+    /// Returns a connected third broker that can relay requests to `broker`.
     fn way_to(&self, broker: i32) -> Option<i32> {
         self.read_copies(|copies| {
             let mut by = copies.who_reach(broker);
@@ -266,7 +266,7 @@ impl Cluster {
         relay::answer(answer).ok_or(PeerError::Failed { peer: broker })
     }
 
-    /// Like [`Self::ask`], for requests whose answer is only an error code of Kafka.
+    /// Like [`Self::ask`], for requests whose response is only a Kafka error code.
     /// NETWORK_EXCEPTION means that it is unknown whether the request was carried out.
     pub async fn ask_code(
         &self,
@@ -288,7 +288,7 @@ impl Cluster {
         }
     }
 
-    /// Passes on a request of another broker to a third one.
+    /// Forwards another broker's request to a third broker, and returns the response.
     pub async fn relay(&self, request: Bytes) -> Bytes {
         let asked = match (self.peers.get(), relay::decode(request)) {
             (Some(peers), Some((to, time_max, payload))) => {
@@ -299,12 +299,12 @@ impl Cluster {
         relay::answered(asked)
     }
 
-    /// The leader of a partition, as the other brokers have told.
+    /// The leader of a partition, as reported by the other brokers.
     pub fn told_leader(&self, partition: PartitionKey) -> Option<Leadership> {
         self.read_copies(|copies| copies.leader(partition))
     }
 
-    /// Whether that other broker has told that its replica of the partition is offline.
+    /// Whether another broker has reported that its replica of the partition is offline.
     pub fn told_offline(&self, broker: i32, partition: PartitionKey) -> bool {
         self.read_copies(|copies| copies.is_offline(broker, partition))
     }

@@ -1,8 +1,7 @@
-//! This broker as a member of its cluster: who leads a partition, who is alive, and how to have the
-//! controller do something.
+//! This broker as a cluster member: partition leaders, live brokers, and controller requests.
 //!
-//! A node knows nothing of clients, groups, transactions or jobs. The services that answer clients
-//! stand on it.
+//! A node does not depend on clients, groups, transactions or jobs. The services that handle client
+//! requests are built on top of it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -41,13 +40,14 @@ const APPLY_PATIENCE: Duration = Duration::from_secs(5);
 const REGISTER_RETRY: Duration = Duration::from_millis(100);
 const REGISTER_THROUGH_OTHERS: Duration = Duration::from_secs(3);
 
-/// Time between two attempts to register this broker as it is with a controller of another version.
+/// Retry interval for registering again while a controller of another version has recorded this
+/// broker's details differently.
 const REGISTER_ANEW: Duration = Duration::from_secs(5);
 
-/// How long another broker may take to confirm that it received a hand-over.
+/// Timeout for another broker to acknowledge a leadership transfer request.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);
 
-/// This broker in its cluster. A broker alone is a cluster of one.
+/// This broker as a member of its cluster. A standalone broker is a cluster of one.
 pub struct Node {
     pub config: Arc<BrokerConfig>,
     pub directory: PathBuf,
@@ -78,7 +78,7 @@ impl Node {
         drop(stopping.wait_for(|stop| *stop).await);
     }
 
-    /// Where new partitions may go: brokers that are alive, with racks taking turns. Cordoned
+    /// Returns the brokers for new partitions: the live ones, alternating between racks. Cordoned
     /// brokers are left out.
     ///
     /// The image is an argument because the controller decides while it holds the image's lock.
@@ -100,7 +100,7 @@ impl Node {
             .copied()
             .collect();
         let voters = (image.voters().cloned()).unwrap_or_else(|| self.config.voters());
-        // An initial voter that has yet to start gets its replicas like any broker that is down.
+        // An initial voter that has not registered yet counts as down, so it still gets replicas.
         fenced.extend(voters.iter().filter(|id| image.broker(**id).is_none()));
         let configured = self.config.default_replication_factor;
         let is_stated = (self.config.settings.get("default.replication.factor")).is_some();
@@ -130,8 +130,8 @@ impl Node {
         if let Some(told) = &told
             && told.leader_epoch > leader_epoch
         {
-            // This leader was elected after the replica here last heard from its group. The replica
-            // may have failed, or its disk may be full.
+            // The reported leader was elected after the local replica last heard from its Raft
+            // group. The local replica may have failed, or its disk may be full.
             return Some(told.clone());
         }
         if leader == self.id() && !view.is_serving() {
@@ -139,8 +139,8 @@ impl Node {
             return None;
         }
         if leader < 0 {
-            // The last known leader may have died. It counts only if another broker reaches it, so
-            // that the link to this broker alone is cut.
+            // The last known leader may have died. Return it only if a third broker reaches it,
+            // which shows that just its link to this broker is down.
             return told.filter(|told| {
                 told.leader_epoch == leader_epoch && self.cluster.is_there_for_others(told.leader)
             });
@@ -167,8 +167,8 @@ impl Node {
         !self.cluster.is_alive(replica) || self.cluster.told_offline(replica, key)
     }
 
-    /// Asks the broker `from`, which leads these partitions, to hand them over to `to`. The caller
-    /// learns of the result only when `to` leads.
+    /// Asks broker `from` to transfer its leadership of these partitions to `to`. No result is
+    /// returned: success shows only in `to` becoming the leader.
     pub async fn hand_over(&self, from: i32, to: i32, partitions: Vec<PartitionKey>) {
         let hand_over = HandOver::new(to, &partitions);
         if from == self.id() {
@@ -181,7 +181,7 @@ impl Node {
         }
     }
 
-    /// Hands over those of the partitions that this broker leads.
+    /// Transfers the leadership of those listed partitions that this broker leads.
     pub fn hand_over_here(&self, hand_over: &HandOver) {
         for key in hand_over.partitions() {
             let topic = self.topics.by_id(key.topic_id);
@@ -244,7 +244,7 @@ impl Node {
         found
     }
 
-    /// Warns in the log of settings of a topic that do not do what they seem to.
+    /// Logs a warning for each topic setting that does not have the effect it seems to have.
     pub fn advise_on(&self, topic: &Topic) {
         if is_internal(&topic.name) {
             return;
@@ -257,7 +257,7 @@ impl Node {
         }
     }
 
-    /// A broker as it has registered.
+    /// The registration of a broker in the metadata image.
     pub fn registered(&self, broker: i32) -> Option<BrokerInfo> {
         self.controller.read(|image| image.broker(broker).cloned())
     }
@@ -279,25 +279,25 @@ impl Node {
         })
     }
 
-    /// Whether this broker reaches a majority of the controller's voters. Without a majority it
-    /// knows neither which brokers lead nor which are alive.
+    /// Whether this broker reaches a majority of the controller's voters. If not, its view of the
+    /// leaders and of the live brokers is unreliable.
     pub fn reaches_majority(&self) -> bool {
         let voters = self.voters();
         let reached = voters.iter().filter(|id| self.cluster.is_alive(**id));
         reached.count() > voters.len() / 2
     }
 
-    /// The live brokers, as clients are told of them.
+    /// The live brokers to report to clients.
     ///
-    /// Clients forget brokers that an answer does not name, so a broker counts as alive if any
-    /// other broker reaches it. A broker without a majority does not know who is alive. It names
-    /// all brokers but itself, because a client that knows only this broker would never ask another
-    /// one.
+    /// Clients forget brokers that a response omits, so a broker counts as alive if any other
+    /// broker reaches it. Without a majority, this broker cannot determine which are alive. It then
+    /// lists all brokers but itself, because a client that knew only this broker would never
+    /// contact another.
     pub fn brokers_alive(&self) -> Vec<BrokerInfo> {
         self.brokers_alive_within(0)
     }
 
-    /// Like [`Self::brokers_alive`], and those that were lost within that time.
+    /// Like [`Self::brokers_alive`], plus the brokers that disconnected within the last `time_ms`.
     pub fn brokers_alive_within(&self, time_ms: i64) -> Vec<BrokerInfo> {
         let cluster = &self.cluster;
         let counts = |id| cluster.is_there(id) || cluster.was_alive_within(id, time_ms);
@@ -314,8 +314,8 @@ impl Node {
         })
     }
 
-    /// Has the controller run a command, on whichever broker it is. Waits until this broker's image
-    /// shows the result.
+    /// Runs a command on the controller, which may be another broker. Waits until the local
+    /// metadata image shows the result.
     pub async fn command(self: &Arc<Self>, command: Command) -> Result<Option<i64>, Refusal> {
         let answer = match self.controller.is_active() {
             true => self.run_command(command).await,
@@ -331,16 +331,16 @@ impl Node {
         answer.into_result()
     }
 
-    /// Sends a request to the controller. When this returns, the image here shows the result.
+    /// Sends a request to the controller, and waits for the local image to show the result.
     pub async fn ask_controller(&self, request: &ClusterRequest) -> Result<Bytes, Refusal> {
         let answer = self.ask_controller_only(request).await?;
         let applied = self.controller.wait_applied(answer.metadata_offset);
-        // A broker that lags more than this answers anyway.
+        // If the local image still lags after the timeout, return the response anyway.
         let _ = tokio::time::timeout(APPLY_PATIENCE, applied).await;
         Ok(answer.payload)
     }
 
-    /// Like [`Self::ask_controller`], but the image here may still lack the result.
+    /// Like [`Self::ask_controller`], but does not wait for the local image to show the result.
     async fn ask_controller_only(
         &self,
         request: &ClusterRequest,
@@ -360,9 +360,9 @@ impl Node {
             .ok_or_else(|| not_there("the controller is changing; ask again".into()))
     }
 
-    /// Has the files of deleted topics removed that are still here. First, the image here must show
-    /// everything that the controller knows now: it could lack a topic whose files are here
-    /// already.
+    /// Removes the remaining local files of deleted topics. First waits for the local image to
+    /// catch up with the controller, since a stale image could lack a topic whose files already
+    /// exist here.
     pub async fn remove_strays(self: Arc<Self>) {
         loop {
             let known_to = match self.controller.is_active() {
@@ -384,8 +384,8 @@ impl Node {
         }
     }
 
-    /// The levels that a running broker says it knows. Its registration may be that of a newer
-    /// program, which has been replaced by the old one since.
+    /// Queries a running broker for the feature levels that it supports. Its registration is not
+    /// enough, because the broker may have been downgraded since it registered.
     pub async fn readiness_of(&self, broker: i32) -> Option<Readiness> {
         let time_max = Duration::from_millis(self.config.request_timeout_ms.unsigned_abs());
         let asked = self.cluster.ask(broker, &ClusterRequest::Levels, time_max);
@@ -393,7 +393,7 @@ impl Node {
         serde_json::from_slice(&answer.payload).ok()
     }
 
-    /// Waits until the image here shows everything that the controller had done before this call.
+    /// Waits until the local image shows all changes that the controller made before this call.
     pub async fn catch_up(&self) -> Result<(), Refusal> {
         if !self.controller.is_active() {
             self.ask_controller(&ClusterRequest::CatchUp).await?;
@@ -458,7 +458,8 @@ impl Node {
     pub async fn register(self: &Arc<Self>, info: &BrokerInfo) -> Result<(), Refusal> {
         let mut registering =
             std::pin::pin!(super::quorum::with_warnings(self.register_directly(info)));
-        // A broker that was removed gets no metadata, and so never learns of the controller.
+        // Also try to join through other brokers: a broker that was removed receives no metadata,
+        // so it cannot find the controller.
         let through_others = async {
             loop {
                 tokio::time::sleep(REGISTER_THROUGH_OTHERS).await;
@@ -492,8 +493,8 @@ impl Node {
         }
     }
 
-    /// Registers this broker anew while the cluster knows it otherwise than it is: a controller of
-    /// an earlier version leaves out what it does not know. Runs until the broker stops.
+    /// Registers this broker again whenever its registration differs from `info`, which happens
+    /// when an older controller drops fields that it does not support. Runs until the broker stops.
     pub async fn stay_registered(self: Arc<Self>, info: BrokerInfo) {
         let mut changes = self.controller.changes();
         loop {

@@ -1,8 +1,8 @@
 //! The members of the metadata log: all registered brokers follow it, and the voters vote.
 //!
 //! The metadata log is a Raft group like any other. Its target membership comes from the image that
-//! the log itself makes. No broker knows a joining one before it has registered, so the joining
-//! broker asks the brokers in its configuration: the initial voters, and those of `--join`.
+//! is built from the log itself. A joining broker is unknown to the others until it has registered,
+//! so it contacts the brokers in its configuration: the initial voters, and those of `--join`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,8 +45,8 @@ pub fn target(image: &Image, initial_voters: &[i32]) -> Target {
     }
 }
 
-/// Keeps the metadata log's members and the addresses of the other brokers in step with the image.
-/// Ends with the controller.
+/// Updates the metadata log's members and the other brokers' addresses whenever the image changes.
+/// Runs until the controller stops.
 pub async fn follow(cluster: Arc<Cluster>, controller: Controller, config: Arc<BrokerConfig>) {
     let mut changes = controller.changes();
     let initial_voters = config.voters();
@@ -55,8 +55,8 @@ pub async fn follow(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
         let (target, addresses) = controller.read(|image| {
             let addresses: Vec<(i32, String)> = image
                 .brokers()
-                // The configuration counts for the initial voters: this broker may reach them by
-                // another address.
+                // Initial voters keep their configured address, which may differ from the
+                // registered one.
                 .filter(|known| !config.controller_quorum_voters.contains_key(&known.node_id))
                 .filter_map(|known| Some((known.node_id, known.peer.clone()?)))
                 .collect();
@@ -103,14 +103,15 @@ pub async fn join(
     }
 }
 
-/// Tries [`join`] once, and also asks the `known` brokers. Returns whether it has succeeded.
+/// Makes one attempt to [`join`], also through the `known` brokers. Returns true on success.
 pub(super) async fn try_join(
     cluster: &Cluster,
     config: &BrokerConfig,
     info: &BrokerInfo,
     known: &[i32],
 ) -> Result<bool, Refusal> {
-    // Without the others' addresses, a registered broker would wait for the metadata forever.
+    // Fetch the peers' addresses first. Without them, this broker would register and then wait for
+    // the metadata forever.
     if discover(cluster, config, known).await.is_none() {
         return Ok(false);
     }
@@ -125,7 +126,7 @@ pub(super) async fn try_join(
     Ok(false)
 }
 
-/// Awaits a step of joining, and warns while that takes long.
+/// Awaits `joining`, and logs a warning periodically until it completes.
 pub(super) async fn with_warnings<T>(joining: impl Future<Output = T>) -> T {
     let mut joining = std::pin::pin!(joining);
     loop {
@@ -183,7 +184,8 @@ async fn discover(cluster: &Cluster, config: &BrokerConfig, known: &[i32]) -> Op
     Some(cluster_id)
 }
 
-/// Asks each broker in turn. One that is not the controller forwards a registration.
+/// Sends the command to each broker in turn, and returns the first response. A broker that is not
+/// the controller forwards a registration to it.
 async fn ask_peers<T: DeserializeOwned>(
     cluster: &Cluster,
     config: &BrokerConfig,

@@ -1,8 +1,8 @@
-//! Decides whether a broker is ready, which tells a rolling restart to go on to the next one.
+//! The readiness check, which a rolling restart waits for before it restarts the next broker.
 //!
-//! A broker is ready while it reaches a majority, once its replicas have all been in sync since it
-//! started. A replica that falls behind later does not count: a load balancer would then take the
-//! broker away from the partitions that it leads.
+//! A broker is ready while it reaches a majority, once all its replicas have caught up after its
+//! start. A replica that falls behind later is ignored: otherwise a load balancer would cut clients
+//! off from the partitions that the broker leads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,10 +13,11 @@ use streamgauge_replica::peers::directory::replacement_epoch;
 use super::node::Node;
 use crate::controller::image::Topic;
 
-/// Kubernetes waits one second for a probe by default.
+/// Timeout for catching up with the controller. Kubernetes' default probe timeout is 1 s.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Until so long after the start, a broker that is not reached may just not be connected yet.
+/// For this long after the start, an unreachable broker does not count as down, since it may not
+/// have connected yet.
 const CONNECT_TIME: Duration = Duration::from_secs(15);
 const PARTITIONS_NAMED: usize = 3;
 
@@ -42,7 +43,8 @@ impl Readiness {
         if self.has_caught_up.load(Ordering::Relaxed) {
             return Ok(());
         }
-        // Topics may have been created while this broker was down.
+        // Catch up with the metadata first: topics may have been created while this broker was
+        // down.
         let metadata = tokio::time::timeout(CONTROLLER_TIMEOUT, node.catch_up()).await;
         if !matches!(metadata, Ok(Ok(()))) {
             return Err("this broker has not caught up with the metadata log yet".to_owned());
@@ -82,7 +84,8 @@ fn check_rejoined(node: &Node, topics: &[Arc<Topic>]) -> Result<(), String> {
         return Ok(());
     }
     let log = controller.log().view();
-    // One batch of records removes a lost member and adds its successor. `topics` may show half.
+    // One batch of records removes a lost member and adds its successor. Require that all committed
+    // records are applied, or `topics` may reflect only half of that batch.
     if log.settled() <= epoch || controller.applied_offset() < log.high_watermark() {
         return Err("this broker has not caught up with the metadata log yet".to_owned());
     }

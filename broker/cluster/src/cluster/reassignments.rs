@@ -1,4 +1,4 @@
-//! Tells the controller which moves of replicas are done.
+//! Reports completed partition reassignments to the controller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,17 +9,17 @@ use uuid::Uuid;
 use super::node::Node;
 use crate::controller::command::Command;
 
-/// Between two looks while anything moves.
+/// Polling interval while any reassignment is in progress.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A move whose group, led here, has the new members.
+/// A reassignment of a locally led partition whose Raft group has reached the new membership.
 struct Settled {
     topic_id: Uuid,
     partition: i32,
     epoch: u64,
 }
 
-/// Runs until the broker stops.
+/// Reports each completed reassignment of a locally led partition, until the broker stops.
 pub async fn report(node: Arc<Node>) {
     let mut metadata = node.controller.changes();
     loop {
@@ -53,7 +53,7 @@ pub async fn report(node: Arc<Node>) {
     }
 }
 
-/// Whether any partition moves, and the moves that have come to their end here.
+/// Returns whether any reassignment is in progress, and the completed ones that this broker leads.
 fn look(node: &Node) -> (bool, Vec<Settled>) {
     let moving: Vec<_> = node.controller.read(|image| {
         image

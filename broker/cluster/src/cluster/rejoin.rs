@@ -1,8 +1,9 @@
-//! Answers a broker with an empty data directory, which asks whether the cluster knows its node id.
-//! [`crate::controller::rejoin`] explains how a known broker comes back.
+//! Handles the rejoin request of a broker with an empty data directory, whose node id may already
+//! be registered. [`crate::controller::rejoin`] explains how such a broker rejoins.
 //!
-//! The former directory is refused for good from then on. So the controller gives it up only if no
-//! committed record depends on it: all of its partitions must have a leader elsewhere.
+//! After a rejoin, the former directory is rejected permanently. So the controller allows it only
+//! if no committed record depends on that directory: all its partitions must have a leader
+//! elsewhere.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use crate::controller::Controller;
 use crate::controller::image::Image;
 use crate::controller::rejoin::{granted, is_expendable, readmit, replace};
 
-/// The broker must have been down for this long. By then, leaders that needed it have stepped down.
+/// The minimum downtime before a broker may rejoin. By then, leaders that needed it for a majority
+/// have stepped down.
 const DOWN_MS_MIN: i64 = 3_000;
 const FORWARD_TIME_MAX: Duration = Duration::from_secs(4);
 const PARTITIONS_NAMED: usize = 5;
@@ -38,11 +40,11 @@ struct Request {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {
-    /// The other broker knows of no broker with this node id.
+    /// The responding broker has no record of this node id.
     Unknown,
-    /// The broker is known, and has to ask again. The text says why.
+    /// The node id is registered, but the broker must retry later, for the given reason.
     Wait(String),
-    /// The broker is known, and cannot come back.
+    /// The node id is registered, and the broker may not rejoin.
     Refused(String),
     /// The broker may start, once it has saved these ids.
     Admitted {
@@ -53,19 +55,19 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// An unreadable answer says nothing about this broker.
+    /// Decodes a response. An unreadable one is treated as `Unknown`.
     pub fn decode(bytes: &[u8]) -> Self {
         serde_json::from_slice(bytes).unwrap_or(Self::Unknown)
     }
 }
 
-/// The request of a broker with an empty data directory. The nonce is random, and the same in all
-/// requests of one process.
+/// Encodes the rejoin request of a broker with an empty data directory. The nonce is random, and
+/// the same in all requests of one process.
 pub fn request(node_id: i32, nonce: Uuid) -> Bytes {
     encode_json(REJOIN, &Request { node_id, nonce })
 }
 
-/// Answers the payload if it is such a request. `node` is `None` while this broker starts.
+/// Handles `payload` if it is a rejoin request. `node` is `None` while this broker starts.
 pub async fn serve(
     controller: &Controller,
     node: Option<&Arc<Node>>,
@@ -84,7 +86,7 @@ pub async fn serve(
     Some(serde_json::to_vec(&answer).unwrap_or_default().into())
 }
 
-/// The response, if any broker can give it without the controller.
+/// Returns `Unknown` for an unknown node id. Any broker can give this response by itself.
 fn precheck(image: &Image, Request { node_id, .. }: Request) -> Option<Answer> {
     image
         .directory_of(node_id)
@@ -102,7 +104,7 @@ impl Node {
         serde_json::from_slice(&answer.await.ok()?).ok()
     }
 
-    /// Takes the next steps for the broker. `None` if this broker is no longer the controller.
+    /// Advances the rejoin of broker `node_id`. `None` if this broker is no longer the controller.
     async fn rejoin(&self, Request { node_id, nonce }: Request) -> Option<Answer> {
         let controller = &self.controller;
         let is_new = controller.read(|image| granted(image, node_id, nonce).is_none());
@@ -129,7 +131,7 @@ impl Node {
         })
     }
 
-    /// The reason why the broker's directory must not be given up now.
+    /// Returns the reason, if any, why the broker's former directory cannot be replaced yet.
     fn obstacle(&self, broker: i32) -> Option<String> {
         if self.cluster.is_there(broker) || self.cluster.was_alive_within(broker, DOWN_MS_MIN) {
             return Some(format!(

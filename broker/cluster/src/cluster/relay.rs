@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The kind of a relayed request, beside those of `cluster::request`.
+/// The type byte of a relayed request. The other request types are in `cluster::request`.
 pub(super) const RELAY: u8 = 8;
 
 const HAD: u8 = 2;
 const NOT_HAD: u8 = 0;
 
-/// The request to the third broker, with its kind.
+/// Wraps `payload` in a request that asks the receiver to relay it to broker `to`.
 pub(super) fn request(to: i32, time_max: Duration, payload: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(payload.len() + 9);
     bytes.put_u8(RELAY);
@@ -29,7 +29,7 @@ pub(super) fn request(to: i32, time_max: Duration, payload: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// Reads a relayed request without its kind: the broker to ask, how long to wait, and the request.
+/// Decodes a relayed request after its type byte: the target broker, timeout and inner request.
 pub(super) fn decode(mut bytes: Bytes) -> Option<(i32, Duration, Bytes)> {
     let to = bytes.try_get_i32().ok()?;
     let millis = bytes.try_get_u32().ok()?;
@@ -38,7 +38,7 @@ pub(super) fn decode(mut bytes: Bytes) -> Option<(i32, Duration, Bytes)> {
     (!is_relayed).then(|| (to, Duration::from_millis(millis.into()), bytes))
 }
 
-/// The third broker's answer, from that of the broker that it asked.
+/// Wraps the target broker's response, or the lack of one, as the relaying broker's response.
 pub(super) fn answered(answer: Option<Bytes>) -> Bytes {
     let Some(answer) = answer else {
         return Bytes::from_static(&[NOT_HAD]);
@@ -49,7 +49,7 @@ pub(super) fn answered(answer: Option<Bytes>) -> Bytes {
     bytes.freeze()
 }
 
-/// Unwraps the answer of the broker that the third has asked.
+/// Extracts the target broker's response from the relaying broker's response.
 pub(super) fn answer(mut bytes: Bytes) -> Option<Bytes> {
     match bytes.try_get_u8() {
         Ok(HAD) => Some(bytes),

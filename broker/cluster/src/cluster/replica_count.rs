@@ -11,7 +11,7 @@ impl Node {
     }
 }
 
-/// The number of replicas that a topic of the coordinators gets.
+/// Returns the replication factor for a coordinator's internal topic.
 ///
 /// Voters count even if they have not registered yet: when a cluster is formed, the first client
 /// may come before some of them. Brokers that have joined since count as well.

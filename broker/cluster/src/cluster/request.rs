@@ -29,7 +29,7 @@
 //! ```
 //!
 //! The metadata offset is the end of the controller's log after it has carried out the request. A
-//! broker that waits until its own image has reached that offset sees the change.
+//! broker's own image shows the change once it has reached that offset.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::de::DeserializeOwned;
@@ -67,7 +67,7 @@ pub(super) const REJOIN: u8 = 31;
 const DONE: u8 = 0;
 const NOT_DONE: u8 = 1;
 
-/// Partitions whose leader is asked to hand them over to another broker.
+/// A request to the leader of `partitions` to transfer their leadership to broker `to`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct HandOver {
     pub to: i32,
@@ -109,7 +109,7 @@ impl HandOver {
 )]
 pub enum ClusterRequest {
     Command(Command),
-    /// A request without its length prefix.
+    /// A forwarded Kafka request without its length prefix, and its original caller.
     Kafka(Caller, Bytes),
     HandOver(HandOver),
     Partition(Bytes),
@@ -132,7 +132,7 @@ pub enum ClusterRequest {
     Share(Bytes),
 }
 
-/// Why a request of another broker is not served.
+/// Why a request from another broker could not be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum UnreadableRequest {
     #[error("a request of an unknown kind")]
@@ -256,7 +256,8 @@ impl ClusterRequest {
     }
 }
 
-/// Encodes a request that is served before the broker runs, and so is no [`ClusterRequest`].
+/// Encodes a request that a broker must serve even while starting, and that is therefore not a
+/// [`ClusterRequest`].
 pub(super) fn encode_json(kind: u8, request: &impl Serialize) -> Bytes {
     let mut bytes = vec![kind];
     // Strings and numbers cannot fail to serialise.
@@ -264,7 +265,7 @@ pub(super) fn encode_json(kind: u8, request: &impl Serialize) -> Bytes {
     bytes.into()
 }
 
-/// `None` if the payload is no readable request of that kind.
+/// Decodes a JSON request. `None` if the payload is of another `kind`, or is malformed.
 pub(super) fn decode_json<T: DeserializeOwned>(kind: u8, payload: &[u8]) -> Option<T> {
     serde_json::from_slice(payload.strip_prefix(&[kind])?).ok()
 }
@@ -277,7 +278,7 @@ pub struct ClusterAnswer {
 }
 
 impl ClusterAnswer {
-    /// `None` if the other broker could not do it, or does not lead any more.
+    /// Decodes a response. `None` if the other broker failed, or is no longer the leader.
     pub fn decode(bytes: Bytes) -> Option<Self> {
         let rest = bytes.strip_prefix(&[DONE])?;
         let (offset, payload) = rest.split_first_chunk::<8>()?;
@@ -296,7 +297,7 @@ impl ClusterAnswer {
         bytes.freeze()
     }
 
-    /// The answer to a request that this broker cannot carry out now; the other broker asks again.
+    /// The response to a request that this broker cannot carry out at present. The sender retries.
     pub fn not_done() -> Bytes {
         Bytes::from_static(&[NOT_DONE])
     }

@@ -20,7 +20,7 @@ use super::job_resets::{Rejection, check_readers};
 use super::job_versions::revisions_of;
 use crate::controller::image::{Image, Topic};
 
-/// The topics that come back with records, by name.
+/// The topics that are restored with records, by name.
 pub type RestoredTopics = BTreeMap<String, RestoredTopic>;
 
 #[derive(Debug, Clone, Copy)]
@@ -28,7 +28,7 @@ pub struct RestoredTopic {
     /// Retention has deleted the first records of a partition, or objects are missing.
     pub lacks_records: bool,
     pub is_compacted: bool,
-    /// The time of its last upload.
+    /// The time of the topic's last upload.
     pub saved_ms: i64,
     /// Records that were appended after this time are known to be lost.
     pub complete_to_ms: i64,
@@ -65,8 +65,8 @@ pub fn guard(
     Some(warning)
 }
 
-/// Fails if the `new` configs resume a blocked job. Deleting the block takes a request of its own,
-/// since a tool that replaces all configs drops both the block and the pause.
+/// Fails if the `new` configs resume a blocked job. The block must be deleted in a separate
+/// request, since a tool that replaces all configs would drop both the block and the pause.
 pub(super) fn check_resume(topic: &Topic, new: &ConfigMap) -> Result<(), String> {
     let Some(reason) = block_of(&topic.configs).filter(|_| !is_true(new, AGGREGATION_PAUSED))
     else {
@@ -80,7 +80,8 @@ pub(super) fn check_resume(topic: &Topic, new: &ConfigMap) -> Result<(), String>
     ))
 }
 
-/// A reset ends the block. One that does the same harm as resuming must be forced.
+/// Removes the job's resume block for a reset. Fails unless `is_allowed`, which means that the
+/// reset is forced or does not do the same harm as resuming.
 pub(super) fn unblock_for_reset(
     configs: &mut ConfigMap,
     is_allowed: bool,
@@ -118,7 +119,8 @@ impl Review<'_> {
         }
     }
 
-    /// The restored records that the job would write again, or delete. Alert rules have no plan.
+    /// Describes the restored records that resuming would write again or delete, if any. `plan` is
+    /// `None` for alert rules.
     fn repeated_output(&self, plan: Option<&Plan>) -> Option<String> {
         let (job, has_records) = (&self.job, |topic: &String| {
             self.restored.contains_key(topic)
@@ -130,7 +132,7 @@ impl Review<'_> {
         {
             return Some("delete the keys of other producers".to_owned());
         }
-        // A derived source that comes back empty is filled again by its own job.
+        // A derived source counts even if it is restored empty, because its own job refills it.
         let is_derived = |topic: &str| {
             self.lost
                 .topic(topic)
@@ -159,7 +161,8 @@ impl Review<'_> {
         Some(harm.to_owned())
     }
 
-    /// Why a recomputation has other input than the lost job had.
+    /// Returns the reason, if any, why a recomputation would read different input than the lost
+    /// job.
     fn other_input(&self, stored: &StoredJob, plan: &Plan) -> Option<String> {
         if self.begins_at_end() {
             return plan

@@ -1,7 +1,7 @@
-//! Decides the metadata records that give a new cluster the contents of a lost one.
+//! Computes the metadata records that restore a lost cluster's contents into a new cluster.
 //!
-//! Topics keep their ids, and get replicas on the new brokers. The jobs of a save point go on
-//! from there. Any other job has no state, and is paused.
+//! Topics keep their ids, and get replicas on the new brokers. Jobs in the save point resume from
+//! it. Any other job has no state, and is paused.
 
 use std::collections::BTreeSet;
 
@@ -22,9 +22,10 @@ use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of};
 use crate::controller::record::MetadataRecord;
 use crate::controller::topic_configs::TopicConfigs;
 
-/// The lost cluster may have given out producer ids after its last image.
+/// How many producer ids a restore skips: the lost cluster may have allocated some after its last
+/// saved image.
 const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;
-/// The version that recomputes a restored job.
+/// The number of the job version that recomputes a restored job.
 const RECOMPUTING_VERSION: u32 = 2;
 const CHANGE_LOST: &str = "the job was changed or reset after the save point, and goes on as it \
                            was before; repeat that change";
@@ -33,12 +34,12 @@ const CHANGE_LOST: &str = "the job was changed or reset after the save point, an
 pub struct RestoredMetadata {
     /// The topics come last, since their settings depend on the other records when they are opened.
     pub records: Vec<MetadataRecord>,
-    /// Each with the name of the topic that it is about.
+    /// Pairs of a topic name and a warning about that topic.
     pub warnings: Vec<(String, String)>,
 }
 
-/// `lost` is the image from the store, and `cluster` that of the new cluster. `tiered` has the
-/// topics that begin with remote records, and `jobs` those whose state is restored.
+/// Returns the records of a restore. `lost` is the image from the store, and `cluster` is the new
+/// cluster's. `tiered` lists the topics with remote records, and `jobs` the jobs with saved state.
 pub fn decide(
     lost: &Image,
     cluster: Image,
@@ -141,7 +142,7 @@ impl Topics<'_> {
     }
 }
 
-/// The record for a piece that a restore takes as it is.
+/// Converts a piece of the lost image to a record. `None` if the restore does not copy it as is.
 fn record_of(piece: Piece, cluster: &Image) -> Option<MetadataRecord> {
     Some(match piece {
         Piece::BrokerConfigs {
@@ -151,7 +152,7 @@ fn record_of(piece: Piece, cluster: &Image) -> Option<MetadataRecord> {
             if broker_id.is_some_and(|id| cluster.broker(id).is_none()) {
                 return None;
             }
-            // These belong to reassignments among the lost brokers.
+            // Drop the dynamic-only configs, which belong to reassignments among the lost brokers.
             configs.retain(|name, _| !is_dynamic_only(name));
             MetadataRecord::BrokerConfigs { broker_id, configs }
         }
@@ -188,14 +189,14 @@ fn record_of(piece: Piece, cluster: &Image) -> Option<MetadataRecord> {
         | Piece::Topic(_)
         | Piece::JobVersions { .. }
         | Piece::JobGaps { .. }
-        // A restore would undo the later sign-outs.
+        // Web sessions are not restored, because that would undo later sign-outs.
         | Piece::WebSession { .. }
         | Piece::End => return None,
     })
 }
 
-/// Pauses the job of a derived topic, and returns the versions with which it is to resume. Alert
-/// rules have none, since they cannot be reset: they begin as if they had just been declared.
+/// Pauses the job of a derived topic, and returns the versions with which it will resume. `None`
+/// for alert rules, which cannot be reset: they start as if they had just been declared.
 fn pause_job(
     lost: &Image,
     topic: &Topic,
@@ -204,7 +205,7 @@ fn pause_job(
 ) -> Option<Versions> {
     let (name, stored) = (&topic.name, topic.configs.job()?);
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    // A job that cannot be bound anew says why once it is resumed.
+    // If binding fails, keep the stored job. It reports the error once it is resumed.
     let job = job_for(lost, name, &stored.text, partitions, true).unwrap_or(stored);
     let reason = "it was restored without its state; see docs/operations/restore.md".to_owned();
     configs.set_job(job.clone());
@@ -226,8 +227,8 @@ fn pause_job(
         *next_producer_id = next_producer_id.saturating_add(producer_ids_of(&job, partitions));
         version
     };
-    // The reset stands behind a version that only ends. So it counts as under way, and the
-    // operator's own reset replaces it before it has written anything.
+    // Queue the reset behind a placeholder version that only ends. The reset then counts as in
+    // progress, so an operator's own reset replaces it before it has written anything.
     let mut versions = Versions::of(version(Begin::Declared));
     let mut reset = version(Begin::Reset(from));
     reset.set_clearing(Clearing::Tombstones);

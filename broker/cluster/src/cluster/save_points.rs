@@ -1,5 +1,5 @@
-//! A broker's status of save points, and the channel that takes the controller's requests to
-//! the task that takes part in them. `broker/tiering` has that task, and defines the requests.
+//! A broker's save point status, and the channel that delivers the controller's save point requests
+//! to the local participant task. `broker/tiering` has that task, and defines the requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -19,7 +19,7 @@ use super::{Cluster, ClusterAnswer};
 
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 const REQUESTS_MAX: usize = 16;
-/// The least age at which a save point is overdue, however short the intervals are.
+/// The minimum age at which a save point is overdue, however short the upload interval is.
 const OVERDUE_MS_MIN: i64 = 5_000;
 
 /// A request in JSON, and the sender for its response.
@@ -33,14 +33,14 @@ pub(super) struct SavePoints {
     expected_since_ms: OnceLock<i64>,
 }
 
-/// The times up to which a restore would have everything. The controller sends it to all brokers.
+/// The times up to which a restore would be complete. The controller sends this to all brokers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Progress {
     /// The time of the last save point.
     pub cluster_ms: Option<i64>,
-    /// By topic id. A topic that is to be saved has `None` until it has been.
+    /// The time up to which each topic is saved, by topic id. `None` until its first save.
     pub topics: BTreeMap<String, Option<i64>>,
-    /// Why the last attempt has failed, or what the current one waits for.
+    /// Why the last attempt to take a save point failed, or what the current one waits for.
     pub obstacle: Option<String>,
 }
 
@@ -70,8 +70,8 @@ pub fn overdue_after_ms(node: &Node) -> i64 {
     interval_ms.saturating_mul(3).max(OVERDUE_MS_MIN)
 }
 
-/// Describes the last save point if it is overdue. Each broker checks that by itself, so that it is
-/// noticed whatever is wrong with the controller.
+/// Returns a warning if the last save point is overdue. Each broker checks this itself, so that it
+/// is noticed even if the controller has failed.
 pub fn overdue(node: &Node, now_ms: i64) -> Option<String> {
     let since = are_expected(node).then_some(&node.cluster.save_points.expected_since_ms)?;
     let (since_ms, progress) = (*since.get_or_init(|| now_ms), progress(node));
@@ -89,7 +89,7 @@ pub fn overdue(node: &Node, now_ms: i64) -> Option<String> {
     })
 }
 
-/// The requests for this broker. Only the first caller gets any.
+/// Returns the receiver of this broker's save point requests. Only the first caller gets any.
 pub fn requests(node: &Node) -> mpsc::Receiver<Call> {
     let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
     drop(node.cluster.save_points.participant.set(sender));
@@ -113,7 +113,8 @@ pub async fn ask<T: DeserializeOwned>(
     serde_json::from_slice(&ClusterAnswer::decode(answer)?.payload).ok()
 }
 
-/// `None` for a request of another kind.
+/// Passes a save point request to the participant task, and returns its response. `None` for a
+/// request of another kind.
 pub async fn serve(cluster: &Cluster, request: &Bytes) -> Option<Bytes> {
     let request = request.slice_ref(request.strip_prefix(&[SAVE_POINT])?);
     let (sender, response) = oneshot::channel();

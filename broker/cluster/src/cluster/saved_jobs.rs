@@ -55,7 +55,8 @@ impl SavedJob {
         }))
     }
 
-    /// Whether a state of one can go on with the metadata of the other.
+    /// Whether both have the same declaration, versions and ids, so that the state of one job can
+    /// resume with the metadata of the other.
     pub fn is_same(&self, other: &SavedJob) -> bool {
         let ids = |job: &SavedJob| {
             let topics = job.internal_topics.iter().chain([&job.topic]);
@@ -72,7 +73,7 @@ impl SavedJob {
         !self.versions.as_ref().is_none_or(is_settled)
     }
 
-    /// The declaration of the version with this internal topic.
+    /// The declaration of the job version that owns the `internal` topic.
     pub fn declaration_of(&self, internal: &Topic) -> Option<StoredJob> {
         match &self.versions {
             Some(versions) => Some(versions.get(job_of(&internal.name)?.1)?.declaration.clone()),
@@ -80,7 +81,7 @@ impl SavedJob {
         }
     }
 
-    /// Parses the declarations.
+    /// Collects the source and output topics from the declarations of all versions.
     pub fn topics(&self) -> JobTopics {
         let versions = self.versions.iter().flat_map(Versions::all);
         let jobs = versions.map(|it| it.declaration.clone());
@@ -98,9 +99,11 @@ impl SavedJob {
         topics
     }
 
-    /// The derived topic with its `latest` configs, but for those on which the state depends.
+    /// The derived topic with its `latest` configs, except that configs on which the job's state
+    /// depends keep their saved values.
     pub(super) fn with_configs_of(&self, latest: &Topic) -> Topic {
-        // The reset that has lifted a block may be lost.
+        // If the job was blocked at the save point, keep its saved configs: the reset that lifted
+        // the block may have been lost.
         let is_blocked = self.topic.configs.contains_key(AGGREGATION_RESUME_BLOCKED);
         let is_of_state = |name: &str| {
             [AGGREGATION, AGGREGATION_RESET].contains(&name)

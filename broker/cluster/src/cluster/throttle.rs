@@ -1,5 +1,5 @@
-//! Gives the shards their quotas for lagging replicas (KIP-73), from the brokers' dynamic settings
-//! and the current leaders. Also tells them the least rate of backlogs.
+//! Sets the shards' replication quotas for lagging replicas (KIP-73), from the brokers' dynamic
+//! settings and the current leaders. Also sets the minimum catch-up rate for backlogs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use streamgauge_replica::replication::throttle::Rates;
 
 use super::node::Node;
 
-/// How often the leaders are looked at while any replica is throttled.
+/// How often the quotas are recomputed from the current leaders while any follower is throttled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Runs until the broker stops.
+/// Keeps the replication quotas up to date until the broker stops.
 pub async fn follow(node: Arc<Node>) {
     let mut metadata = node.controller.changes();
     loop {
@@ -61,7 +61,7 @@ fn rates(node: &Node) -> Rates {
     }
     let followers = followers.into_iter().map(|(id, rate)| {
         let mut others = senders.remove(&id).unwrap_or_default();
-        // This broker may start to send at any time, and must stay within its share then.
+        // Always count this broker as a sender, since it may start sending at any time.
         others.insert(own);
         let share = rate / i64::try_from(others.len()).unwrap_or(i64::MAX);
         (id, share.max(1))
@@ -72,8 +72,8 @@ fn rates(node: &Node) -> Rates {
     }
 }
 
-/// Notes, for each follower with a throttled and lagging replica of the topic, the brokers that
-/// send to it.
+/// For each follower with a throttled and lagging replica of the topic, adds the leaders that send
+/// to it to `senders`.
 fn note_senders(
     node: &Node,
     topic_id: uuid::Uuid,

@@ -13,7 +13,7 @@ use crate::controller::record::MetadataRecord;
 
 const ENABLE: &str = "remote.storage.enable";
 
-/// Checks the configs that a client gives a topic. `old` is `None` for a new topic.
+/// Validates the tiering and backup configs that a client sets. `old` is `None` for a new topic.
 pub fn check_tiering(
     image: &Image,
     config: &BrokerConfig,
@@ -25,8 +25,8 @@ pub fn check_tiering(
     tiered.map_or(Ok(()), |resolved| check_limits(&resolved))
 }
 
-/// Whether a backup of the topic begins if its resolved configs ask for one. The brokers' default
-/// does not apply to the results of jobs, since save points have a copy of those.
+/// Whether the topic is backed up if its resolved configs enable backup. The brokers' default does
+/// not apply to a job's output topic, since save points already contain its results.
 pub fn takes_backup(image: &Image, name: &str) -> bool {
     let is_in_points = |it: &ConfigMap| job_in(it).is_some() && !is_true(it, BACKUP);
     !is_never_backed_up(name)
@@ -39,8 +39,9 @@ fn is_never_backed_up(topic: &str) -> bool {
     topic == TRANSACTION_STATE_TOPIC || job_of(topic).is_some()
 }
 
-/// Switches tiering on for a topic that has remote records, but whose metadata is from before. Its
-/// retention may have been raised since, so it gets none. Returns whether the configs have changed.
+/// Enables tiering for a topic that has remote records, but whose restored metadata predates its
+/// tiering. Retention becomes unlimited, because it may have been raised since. Returns whether the
+/// configs changed.
 pub fn keep_tiering(configs: &mut ConfigMap) -> bool {
     let is_on = |text: &String| text.trim().eq_ignore_ascii_case("true");
     if configs.get(ENABLE).is_some_and(is_on) {
@@ -56,12 +57,12 @@ pub fn keep_tiering(configs: &mut ConfigMap) -> bool {
     true
 }
 
-/// What the operator is told if [`keep_tiering`] has changed a topic.
+/// The warning for the operator when [`keep_tiering`] has changed a topic.
 pub const TIERING_KEPT: &str = "the metadata lacks the change that has tiered this topic; it is \
     tiered again, with unlimited retention, so check its settings";
 
-/// Checks the configs that a link gives its mirrors. The source may lower its retention below the
-/// local one, and the lower limit then counts.
+/// Validates the configs that a link sets on its mirrors. Retention limits are not checked: the
+/// source may lower its retention below the local one, and the lower limit then applies.
 pub(super) fn check_mirrors(
     image: &Image,
     config: &BrokerConfig,
@@ -84,7 +85,7 @@ pub(super) fn check_mirrors(
     Ok(records)
 }
 
-/// Returns the settings of the topic if it is to be tiered.
+/// Validates a change of tiering or backup. Returns the resolved configs if tiering will be on.
 fn check_change(
     image: &Image,
     config: &BrokerConfig,
@@ -100,7 +101,8 @@ fn check_change(
         check_backup(config, topic)?;
     }
     if !resolved.tiering.is_enabled {
-        // This is the only check of consent: leaders delete the objects once tiering is off.
+        // Nothing else checks the user's consent: leaders delete the remote objects once tiering is
+        // off.
         return match was_enabled && !resolved.tiering.deletes_on_disable {
             true => Err(format!(
                 "To switch {ENABLE} off, also set remote.log.delete.on.disable=true, which deletes \
@@ -113,7 +115,8 @@ fn check_change(
     if !was_enabled {
         check_start(config, topic)?;
     }
-    // The policy that the topic would have without tiering, including what its job implies.
+    // Compute the cleanup policy that the topic would have without tiering, including the one that
+    // its job implies.
     let stored = image
         .topic(topic)
         .map(|it| it.configs.clone())

@@ -23,7 +23,7 @@ use crate::controller::record::MetadataRecord;
 pub struct TopicChange {
     pub topic: String,
     pub is_new: bool,
-    /// For an existing topic, this is set only if it grows.
+    /// The number of partitions. For an existing topic, it is set only if it grows.
     pub partitions: Option<i32>,
     pub replication_factor: Option<i16>,
     pub configs: ConfigMap,
@@ -34,8 +34,8 @@ impl TopicChange {
         !self.is_new && self.partitions.is_none() && self.configs.is_empty()
     }
 
-    /// The records that the controller would write for the topic and its configs, if it had this
-    /// image. It checks no rights.
+    /// The records that the controller would write for this change, given `image`. Does not check
+    /// ACLs.
     pub fn decide(&self, node: &Node, image: &Image) -> Result<Vec<MetadataRecord>, String> {
         let (config, placement) = (&node.config, node.placement(image));
         let Some(topic) = image.topic(&self.topic).filter(|_| !self.is_new) else {
@@ -66,7 +66,7 @@ impl TopicChange {
     }
 }
 
-/// Checks that a running aggregation accepts the change.
+/// Validates a change of a topic's configs, including its tiering and its job's declaration.
 pub fn check_config_change(
     image: &Image,
     config: &BrokerConfig,

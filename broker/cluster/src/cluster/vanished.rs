@@ -1,9 +1,9 @@
-//! Brokers whose machines have vanished, and for how long their clients may be stuck.
+//! Detects brokers whose machines have vanished, and tracks how long their clients may be stuck.
 //!
 //! A process that dies closes its connections, and its clients find the new leaders at once. A
 //! machine that loses its power or its network closes nothing, so they wait for their own timeouts:
 //! 31 s in Java, and 62 s in librdkafka. A broker has vanished if it led partitions, its connection
-//! ended in silence, and no other broker reaches it.
+//! timed out, and no other broker reaches it.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{MutexGuard, PoisonError};
@@ -15,12 +15,12 @@ use super::Cluster;
 
 /// A connection that ends this long after its last message has timed out.
 const SILENCE_MS_MIN: i64 = 3_000;
-/// The time that it takes to notice the silence.
+/// The time from a machine's failure until its connection is detected as timed out.
 const NOTICED_AFTER_MS: i64 = 5_000;
-/// Clients have found the new leaders this long after a machine has vanished.
+/// The maximum time that clients need to find the new leaders after a machine has vanished.
 pub const STUCK_MS_MAX: i64 = 75_000;
 
-/// See the top of this file. Times are by the steady clock.
+/// The state for detecting vanished brokers. All times are from the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Vanished {
     heard_ms: BTreeMap<i32, i64>,
@@ -32,7 +32,7 @@ pub(super) struct Vanished {
 #[derive(Debug)]
 struct Outage {
     from_ms: i64,
-    /// Clients may be stuck until then.
+    /// The time until which clients may be stuck.
     to_ms: i64,
     led: HashSet<PartitionKey>,
 }
@@ -42,7 +42,8 @@ impl Vanished {
         let heard_ms = self.heard_ms.insert(broker, now_ms);
         if is_reached {
             self.suspects.remove(&broker);
-            // TCP doubles the time between its retransmissions.
+            // TCP doubles its retransmission interval, so after the broker returns, clients may
+            // stay stuck for as long again as the outage lasted.
             if let Some(outage) = self.outages.get_mut(&broker) {
                 outage.to_ms = outage.to_ms.min(now_ms + (now_ms - outage.from_ms));
             }
@@ -51,7 +52,7 @@ impl Vanished {
         }
     }
 
-    /// Nobody reaches this broker any more. Returns true if that begins an outage.
+    /// Records that no broker reaches `broker` any more. Returns true if that begins an outage.
     fn confirm(&mut self, broker: i32, led: HashSet<PartitionKey>, now_ms: i64) -> bool {
         let is_outage = self.suspects.remove(&broker) && !led.is_empty();
         if is_outage {
@@ -76,13 +77,14 @@ impl Vanished {
     }
 }
 
-/// Notes a message from another broker.
+/// Records the time at which a message from `broker` arrived.
 pub fn note_heard(cluster: &Cluster, broker: i32) {
     let now_ms = clock::steady_ms();
     cluster.vanished().heard_ms.insert(broker, now_ms);
 }
 
-/// True while clients may still wait for the vanished leader of this partition, or of any.
+/// True while clients may still be waiting for the vanished leader of `partition`, or of any
+/// partition if that is `None`.
 pub fn has_stuck_clients(cluster: &Cluster, partition: Option<PartitionKey>) -> bool {
     let mut vanished = cluster.vanished();
     !vanished.outages.is_empty() && vanished.has_stuck_clients(partition, clock::steady_ms())
@@ -93,7 +95,7 @@ impl Cluster {
         self.vanished.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Call this whenever this broker learns who reaches whom.
+    /// Marks suspects that no broker reaches as vanished. Call it whenever connectivity changes.
     pub(super) fn find_vanished(&self) {
         let suspects = self.vanished().suspects.clone();
         for broker in suspects.into_iter().filter(|it| !self.is_there(*it)) {

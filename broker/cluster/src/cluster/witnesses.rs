@@ -1,4 +1,4 @@
-//! Sees to it that partitions with two replicas have a witness that works.
+//! Ensures that partitions with two replicas have a working witness.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use super::node::Node;
 use crate::controller::image::Image;
 use crate::controller::witnesses::mend;
 
-/// Brokers come and go without any change of the metadata.
+/// Interval of periodic checks, needed because brokers stop and start without a metadata change.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A look goes over all partitions, so it does not follow every change of the metadata.
+/// Minimum time between checks. Each scans all partitions, so not every metadata change gets one.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
 /// A witness is replaced once its broker has been down for longer than a restart takes.
 const ABSENCE_MAX: Duration = Duration::from_secs(300);
 
-/// Runs until the broker stops; acts while this broker is the controller.
+/// Repairs witness assignments while this broker is the controller. Runs until the broker stops.
 pub async fn keep(node: Arc<Node>) {
     let mut metadata = node.controller.changes();
     let mut down_since = BTreeMap::new();

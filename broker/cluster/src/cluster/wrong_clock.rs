@@ -7,8 +7,8 @@ use streamgauge_process::clock;
 
 use super::node::Node;
 
-/// Hands over the partitions that this broker leads while it goes by a wrong time, by which it
-/// would check and stamp their records, and run their jobs. Runs until the broker stops.
+/// Transfers this broker's leaderships while the majority finds its clock wrong, since a leader
+/// uses its clock to validate and timestamp records, and to run jobs. Runs until the broker stops.
 pub async fn hand_over(node: Arc<Node>) {
     loop {
         tokio::select! {

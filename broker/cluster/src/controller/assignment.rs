@@ -1,13 +1,13 @@
 //! Which brokers hold a partition, and how it is moved to others (KIP-455).
 //!
-//! While a partition moves, its replicas are those that it is to have and those that it had. How
-//! the replicas are exchanged is up to the replication, which reports when it is done.
+//! During a reassignment, a partition's replicas are the union of the target and the previous ones.
+//! The replication layer changes the membership, and reports when it is done.
 
 use serde::{Deserialize, Serialize};
 
 use super::image::Topic;
 
-/// A partition that moves, or has moved once.
+/// The reassignment state of a partition that is being reassigned, or has been before.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moved {
     /// The brokers that the partition was created with. A new replica starts with these as the
@@ -16,8 +16,8 @@ pub struct Moved {
     pub initial_voters: Vec<i32>,
     /// Number of reassignments so far.
     pub epoch: u64,
-    /// The last reassignment that was completed. Its replicas are those that the partition has, or
-    /// had before the current move.
+    /// The epoch of the last completed reassignment. Its replicas are those that the partition has,
+    /// or had before the current reassignment.
     pub settled: u64,
     pub reassignment: Option<Reassignment>,
     /// The witness of the last reassignment.
@@ -25,15 +25,15 @@ pub struct Moved {
     pub witness: Option<i32>,
 }
 
-/// A move that is under way.
+/// A reassignment in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reassignment {
     /// The replicas that the partition is to have, the preferred leader first.
     pub target: Vec<i32>,
     /// The replicas that the partition had before, and gets back if the move is cancelled.
     pub previous: Vec<i32>,
-    /// The target of the next move, which follows at once: a damaged replica is removed, and then
-    /// added as a new one.
+    /// The target of a second reassignment that follows immediately. A corrupt replica is replaced
+    /// this way: it is removed, and then added as a new one.
     pub then: Option<Vec<i32>>,
 }
 
@@ -86,28 +86,29 @@ impl Topic {
         (epoch, replicas.map_or(&[], Vec::as_slice))
     }
 
-    /// The replication factor of the first partition. While that moves, it has more replicas,
-    /// and while a damaged replica is being replaced, it has fewer.
+    /// The replication factor of the first partition. It comes from the final target, because the
+    /// replica list is longer during a reassignment, and shorter while a corrupt replica is
+    /// replaced.
     pub fn replication_factor(&self) -> usize {
         let then = self.reassignment(0).and_then(|it| it.then.as_deref());
         then.unwrap_or(self.target(0).1).len().max(1)
     }
 
-    /// The epoch of the last assignment that the partition has reached.
+    /// The epoch of the partition's last completed reassignment, or 0 if there was none.
     pub fn settled(&self, partition: i32) -> u64 {
         self.moved.get(&partition).map_or(0, |moved| moved.settled)
     }
 
-    /// Whether clients are told of a move. For them, a move that was taken back or that only
-    /// reorders the replicas is over at once, as in Kafka. The group may still have to carry it
-    /// out.
+    /// Whether clients see a reassignment in progress. For them, one that was cancelled or only
+    /// reorders the replicas ends at once, as in Kafka, though the Raft group may still have to
+    /// carry it out.
     pub fn is_reassigning(&self, partition: i32) -> bool {
         !self.adding(partition).is_empty() || !self.removing(partition).is_empty()
     }
 
-    /// The replicas that clients are told of: first those that the partition is to have, then those
-    /// that it had before. If the target has changed during a move, a broker that was in the old
-    /// target only is not among them, though it may be a member for a while.
+    /// The replicas reported to clients: first the target ones, then those being removed. If the
+    /// target changed during a reassignment, a broker that was only in the old target is omitted,
+    /// though it may remain a member for a while.
     pub fn replicas_told(&self, partition: i32) -> Vec<i32> {
         match self.reassignment(partition) {
             Some(moving) => [moving.target.clone(), self.removing(partition)].concat(),
@@ -115,19 +116,19 @@ impl Topic {
         }
     }
 
-    /// The replicas that a move adds, in the order of its target.
+    /// The replicas that the current reassignment adds, in the order of its target.
     pub fn adding(&self, partition: i32) -> Vec<i32> {
         self.reassignment(partition)
             .map_or_else(Vec::new, |moving| without(&moving.target, &moving.previous))
     }
 
-    /// The replicas that a move takes away.
+    /// The replicas that the current reassignment removes.
     pub fn removing(&self, partition: i32) -> Vec<i32> {
         self.reassignment(partition)
             .map_or_else(Vec::new, |moving| without(&moving.previous, &moving.target))
     }
 
-    /// Begins a move, or gives the current one another target.
+    /// Begins a reassignment, or changes the target of the current one.
     pub fn reassign(
         &mut self,
         partition: i32,
@@ -151,7 +152,8 @@ impl Topic {
         });
         let previous = match moved.reassignment.take() {
             Some(reassignment) if is_told => reassignment.previous,
-            // For clients that move is over, so its target is what the partition had before.
+            // Clients see that reassignment as complete, so its target counts as the previous
+            // replicas.
             Some(reassignment) => reassignment.target,
             None => replicas.clone(),
         };
@@ -167,7 +169,7 @@ impl Topic {
         });
     }
 
-    /// Called when the move with this epoch is complete.
+    /// Completes the reassignment with this epoch. Does nothing if it is not the current one.
     pub fn reassigned(&mut self, partition: i32, epoch: u64) {
         let replicas = usize::try_from(partition)
             .ok()

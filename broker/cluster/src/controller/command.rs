@@ -17,26 +17,26 @@ use super::record::MetadataRecord;
 use super::web_sessions::SessionChange;
 use super::{job_steps, levels, reassign};
 
-/// A change of the metadata that a broker wants.
+/// A metadata change that a broker requests from the controller.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Command {
-    /// A topic that a client's request implies, or that the brokers keep for themselves.
+    /// Creates an internal topic, or one that a client's request creates implicitly.
     CreateTopic(NewTopic),
-    /// Deletes the topic with this id, and not another one that has its name by now.
+    /// Deletes a topic by id, so that a newer topic with the same name is not affected.
     DeleteTopic {
         #[serde(with = "base64")]
         topic_id: Uuid,
     },
-    /// Producer ids that nobody else has or will have.
+    /// Allocates `count` producer ids that are unique in the cluster.
     AllocateProducerIds { count: i64 },
-    /// The producer ids of an aggregation; every request gets the same ones.
+    /// Allocates the producer ids of a job. A repeated request returns the same ids.
     AssignAggregationProducers {
         #[serde(with = "base64")]
         topic_id: Uuid,
         count: i64,
     },
-    /// A version of a job has completed the handover phase that it has in this epoch.
+    /// Reports that a job version has completed its handover phase of this epoch.
     JobStep {
         #[serde(with = "base64")]
         topic_id: Uuid,
@@ -56,14 +56,14 @@ pub enum Command {
         topic_id: Uuid,
         reason: String,
     },
-    /// The partition's group has reached the members of the assignment with this epoch.
+    /// Reports that the partition's Raft group has completed the reassignment with this epoch.
     PartitionSettled {
         #[serde(with = "base64")]
         topic_id: Uuid,
         partition: i32,
         epoch: u64,
     },
-    /// The files of the replica on `broker` are damaged.
+    /// Reports that the files of the replica on `broker` are corrupt.
     ReplicaDamaged {
         #[serde(with = "base64")]
         topic_id: Uuid,
@@ -76,7 +76,7 @@ pub enum Command {
         topic_id: Uuid,
         change: MirrorChange,
     },
-    /// Changes the gaps that a link has in a topic.
+    /// Changes a link's gaps, the offset ranges of a topic that it could not copy.
     Gaps {
         #[serde(with = "base64")]
         topic_id: Uuid,
@@ -96,7 +96,7 @@ pub enum Command {
     WebSession { key: String, change: SessionChange },
 }
 
-/// The most dashboards of a cluster. Every broker keeps all of them in memory.
+/// The maximum number of dashboards in a cluster. Every broker keeps all of them in memory.
 const DASHBOARDS_MAX: usize = 1_000;
 
 /// The outcome of a command.
@@ -107,7 +107,7 @@ pub enum CommandAnswer {
     Cluster {
         cluster_id: String,
     },
-    /// The first of the ids; the others follow it.
+    /// The first of a consecutive range of allocated producer ids.
     ProducerIds {
         first: i64,
     },
@@ -137,8 +137,8 @@ impl CommandAnswer {
     }
 }
 
-/// Decides about all commands except `CreateTopic` and `Mirror`, which also depend on the brokers'
-/// configuration.
+/// Returns the records and the response for any command except `CreateTopic` and `Mirror`, which
+/// also depend on the brokers' configuration.
 pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandAnswer) {
     match command {
         Command::CreateTopic(_) | Command::Mirror { .. } => (Vec::new(), CommandAnswer::Done),
@@ -267,8 +267,8 @@ fn check_dashboard(image: &Image, name: &str, declaration: &Option<String>) -> R
     }
 }
 
-/// A node id belongs to one data directory. A broker with another one lacks the votes and
-/// acknowledgements of that directory, and has to come back by way of [`super::rejoin`].
+/// Registers a broker, unless its node id belongs to another data directory. Such a broker lacks
+/// the votes and acknowledged writes of that directory, so it must use [`super::rejoin`].
 fn register(image: &Image, info: BrokerInfo) -> (Vec<MetadataRecord>, CommandAnswer) {
     if let Err(refusal) = levels::check(image, &info) {
         return (Vec::new(), CommandAnswer::refused(refusal));

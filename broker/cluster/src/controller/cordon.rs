@@ -1,5 +1,5 @@
-//! Cordoned brokers, which are about to be removed. They keep what they have, and get no new
-//! replicas or witnesses.
+//! Cordoned brokers, which are about to be removed. They keep their existing replicas and
+//! witnesses, but get no new ones.
 //!
 //! So once an image shows a cordoned broker with nothing [`Assigned`], every later image does too.
 
@@ -20,7 +20,7 @@ pub(crate) fn cordoned(image: &Image) -> Vec<i32> {
         .collect()
 }
 
-/// Names the cordoned brokers in the refusal of a replication factor.
+/// Appends the ids of the cordoned brokers to an invalid replication factor error.
 pub(super) fn explain(image: &Image, mut refusal: Refusal) -> Refusal {
     if refusal.code == ErrorCode::InvalidReplicationFactor {
         for id in cordoned(image) {
@@ -30,18 +30,18 @@ pub(super) fn explain(image: &Image, mut refusal: Refusal) -> Refusal {
     refusal
 }
 
-/// The partitions that depend on a broker.
+/// Counts of the partitions that depend on a broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assigned {
     pub cordoned: bool,
-    /// Includes replicas that a reassignment adds or removes.
+    /// The broker's replicas, including those that a reassignment adds or removes.
     pub replicas: usize,
     pub witnesses: usize,
-    /// Other partitions with two replicas that are being reassigned. The metadata does not name
-    /// the witness that such a partition gives up, so it may be on this broker.
+    /// Other two-replica partitions that are being reassigned. The metadata does not record their
+    /// outgoing witness, so it may be on this broker.
     pub changing_witnesses: usize,
-    /// Those of `witnesses` and `changing_witnesses` whose replicas are being moved. Their
-    /// witnesses cannot change before that is complete.
+    /// How many of `witnesses` and `changing_witnesses` are having their replicas reassigned. Their
+    /// witnesses cannot change until that completes.
     pub reassigning: usize,
 }
 

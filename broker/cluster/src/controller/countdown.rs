@@ -1,10 +1,10 @@
-//! Counts how long this broker has run while all brokers have known the highest level.
+//! Counts how long this broker has run while all brokers support the highest feature level.
 //!
-//! Each broker counts for itself, and the level rises when all have counted to the end. So the
-//! count needs no record in the metadata log, and no controller has to hand it over. It adds up
+//! Each broker counts separately, and the level is raised when all countdowns have ended. So the
+//! count needs no record in the metadata log, and no handover between controllers. It adds up
 //! intervals of a monotonic clock: neither downtime nor a jump of the wall clock shortens the wait.
 
-/// The most that one interval counts. A longer one means that the process was suspended.
+/// The cap on one counted interval. A longer interval means that the process was suspended.
 const INTERVAL_MS_MAX: i64 = 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,8 @@ impl Countdown {
         }
     }
 
-    /// `are_all_upgraded` says whether every registered broker knows the highest level.
+    /// Adds the time since the last call to the count. Resets the count instead unless
+    /// `are_all_upgraded`, which means that every registered broker supports the highest level.
     pub fn observe(&mut self, are_all_upgraded: bool, now_ms: i64) {
         if !are_all_upgraded {
             *self = Self::resume(0);
@@ -39,8 +40,8 @@ impl Countdown {
         self.counted_ms
     }
 
-    /// What is left of the delay. `None` while a broker is not upgraded, and for a negative delay,
-    /// which holds the level.
+    /// The remaining part of `delay_ms`. `None` while a broker is not upgraded, or if the delay is
+    /// negative, which disables the automatic upgrade.
     pub fn remaining_ms(&self, delay_ms: i64) -> Option<i64> {
         (self.counted_to_ms.is_some() && delay_ms >= 0).then(|| (delay_ms - self.counted_ms).max(0))
     }

@@ -34,7 +34,7 @@ impl Refusal {
         }
     }
 
-    /// Whether the cluster refuses a broker that registers, and will go on to do so.
+    /// Whether this is a permanent rejection of a broker's registration, which is not retried.
     pub fn is_of_registration(&self) -> bool {
         matches!(
             self.code,
@@ -51,7 +51,8 @@ pub struct NewTopic {
     pub partitions: i32,
     /// Number of replicas; -1 asks for the broker's default (KIP-464).
     pub replication_factor: i16,
-    /// Replicas chosen by the client, by partition index; then the two counts must be -1.
+    /// Replicas chosen by the client, by partition index. If given, `partitions` and
+    /// `replication_factor` must be -1.
     pub assignments: Vec<(i32, Vec<i32>)>,
     pub configs: BTreeMap<String, String>,
     /// Created by the broker for its own use: internal names are allowed.
@@ -69,7 +70,7 @@ pub struct Placement {
     pub replication_factor_default: i16,
 }
 
-/// Decides about removing a broker from the cluster for good.
+/// Returns the record that unregisters a broker. Fails if it is running or holds replicas.
 pub fn unregister_broker(
     image: &Image,
     node_id: i32,
@@ -129,8 +130,8 @@ pub fn check_topic_name(name: &str) -> Result<(), Refusal> {
     ))
 }
 
-/// Decides about one new topic. If the same command has created other topics before, their records
-/// must have been applied to a copy of the image, or names could be given twice.
+/// Validates a new topic and returns its record. Topics created earlier by the same command must
+/// have been applied to a copy of the image, or two topics could get the same name.
 pub fn create_topic(
     image: &Image,
     placement: &Placement,
@@ -160,7 +161,8 @@ pub fn create_topic(
         ));
     }
     let partitions = if new.assignments.is_empty() {
-        // The metrics topic appears at no particular moment, which must not shift the others.
+        // The topic count rotates the placement. Leave out the metrics topic: it is created at an
+        // arbitrary time, which must not shift the other topics.
         let others = image.topics().filter(|topic| topic.name != METRICS_TOPIC);
         let assigned = assign_replicas(placement, new, others.count());
         assigned.map_err(|refusal| cordon::explain(image, refusal))?
@@ -176,13 +178,14 @@ pub fn create_topic(
     })
 }
 
-/// Names that differ only in `.` and `_` share metric names, so Kafka refuses the second.
+/// Finds an existing topic whose name differs from `name` only in `.` and `_`. The two would share
+/// metric names, so Kafka refuses the second.
 fn colliding_topic(image: &Image, name: &str) -> Option<String> {
     if !name.contains(['.', '_']) {
         return None;
     }
     let folded = name.replace('.', "_");
-    // Colliding names have the same length and agree up to the first of the two characters.
+    // Colliding names have the same length, and are equal up to the first `.` or `_`.
     let prefix = name.split(['.', '_']).next().unwrap_or_default();
     image
         .topics_from(prefix)
@@ -224,7 +227,7 @@ fn assign_replicas(
     }
     let factor = usize::from(factor.unsigned_abs());
     placement.check_factor(factor)?;
-    // The leader of a job's first partition also runs combine, so its next turns come last.
+    // The leader of a job's first partition also runs combine, so it comes last in later rounds.
     let is_of_job = job_of(&new.name).is_some();
     let skipped = |partition| usize::from(is_of_job && partition >= placement.brokers.len());
     Ok((0..partitions.unsigned_abs() as usize)
@@ -322,7 +325,7 @@ fn check_assignments(
     Ok(by_index.into_values().collect())
 }
 
-/// Checks a manual assignment. A cordoned broker may only keep a replica that is `present`.
+/// Validates a manual assignment. A cordoned broker is allowed only if it is already in `present`.
 pub(super) fn check_replicas(
     image: &Image,
     placement: &Placement,
@@ -356,7 +359,7 @@ pub(super) fn check_replicas(
     Ok(())
 }
 
-/// Decides about growing a topic to `count` partitions.
+/// Returns the record that grows a topic to `count` partitions, or a refusal.
 pub fn create_partitions(
     image: &Image,
     topic: &Topic,

@@ -5,15 +5,15 @@
 
 use super::image::Image;
 
-/// A format or behaviour that the last release does not know. A new one belongs to the highest
-/// level, or to a new level if that one has been released.
+/// A format or behaviour that the last release does not support. A new one belongs to the highest
+/// level, or to a new level if the highest has been released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
     /// Jobs stored as typed records.
     JobRecords,
     /// The daily extremes in the state of anomaly rules.
     AnomalyExtremes,
-    /// Jobs whose single rows late records revise.
+    /// Jobs in which late records revise individual rows.
     RevisedRows,
     /// Jobs with the state format 5.
     ValueDefaults,
@@ -38,7 +38,7 @@ impl Feature {
 }
 
 impl Image {
-    /// True if every broker of the cluster knows the feature.
+    /// True if the cluster's level allows the feature, so that every broker supports it.
     pub fn supports(&self, feature: Feature) -> bool {
         self.level() >= feature.level()
     }

@@ -1,9 +1,10 @@
 //! Recognizes the jobs that the first release stored, while the metadata log is applied. The image
 //! gets them [with that release's defaults](of_first_release) as fields.
 //!
-//! Records do not say which release wrote them, but registrations do: only the first release
-//! registers without endpoints. It cannot talk to later ones, and a later one registers before it
-//! takes a declaration. So all brokers rewrite the same jobs at the same offset.
+//! Records do not identify the release that wrote them, but registrations do: only the first
+//! release registers without endpoints. It cannot communicate with later ones, and a later one
+//! registers before it accepts a declaration. So all brokers rewrite the same jobs at the same
+//! offset.
 //!
 //! The releases of levels 29 and 30 did not recognize these jobs. Later ones mark them in records.
 
@@ -14,7 +15,7 @@ use uuid::Uuid;
 use super::image::{BrokerInfo, Image};
 use super::record::MetadataRecord;
 
-/// Changes a record before it is applied to the image.
+/// If a record holds a first-release job, makes its defaults explicit before it is applied.
 pub(super) fn rewrite(image: &mut Image, record: &mut MetadataRecord) {
     let (MetadataRecord::Topic {
         topic_id, configs, ..
@@ -31,7 +32,8 @@ pub(super) fn rewrite(image: &mut Image, record: &mut MetadataRecord) {
     };
     let explicit = of_first_release(&job.text);
     let stored = image.topic_by_id(*topic_id).and_then(|it| it.configs.job());
-    // A release of level 29 or 30 writes the same text again with any other config.
+    // A release of level 29 or 30 writes the job's unchanged text again whenever another config
+    // changes.
     let is_repeated = image.versions_of(*topic_id).is_none() && stored.as_ref() == Some(&explicit);
     if is_first_release(image) || is_repeated {
         configs.set_job(explicit);
@@ -41,8 +43,8 @@ pub(super) fn rewrite(image: &mut Image, record: &mut MetadataRecord) {
     }
 }
 
-/// Call this when a job begins. Returns the job as it was written, if a release of level 29 or 30
-/// begins it, and so makes its state with today's defaults.
+/// Call this when a job starts. Returns the job as originally written if a release of level 29 or
+/// 30 starts it, because such a release builds the job's state with the current defaults.
 pub(super) fn as_begun(image: &mut Image, topic_id: Uuid) -> Option<StoredJob> {
     let written = image.first_release_jobs.remove(&topic_id)?;
     (!is_first_release(image) && !image.brokers().any(marks_jobs)).then_some(written)

@@ -1,8 +1,8 @@
 //! Gaps of links: offsets of a local topic that a mirror or an export could not copy.
 //!
-//! A mirror commits its gap here before it moves past the offsets. So a reader that finds unused
-//! offsets in a mirror, and whose image is current, can tell lost records from aborted or compacted
-//! ones: see [`Image::mirror_gaps`].
+//! A mirror commits its gap here before it skips the offsets. So a reader with a current image that
+//! finds unused offsets in a mirror can distinguish lost records from aborted or compacted ones:
+//! see [`Image::mirror_gaps`].
 
 use std::ops::Range;
 
@@ -14,16 +14,17 @@ use super::decide::Refusal;
 use super::image::Image;
 use super::record::MetadataRecord;
 
-/// The most gaps of one link and kind in a partition. Past it, the two oldest are merged.
+/// The maximum number of gaps per link and kind in a partition. Beyond it, the two oldest merge.
 const GAPS_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     pub link: String,
     pub kind: GapKind,
-    /// After a merge of two gaps, the range also spans the records between them.
+    /// The offsets that were not copied. After two gaps merge, this also spans the records between.
     pub offsets: Range<i64>,
-    /// An accepted gap raises no warning, but stays for the readers of a mirror.
+    /// Whether a user has accepted the gap. It then raises no warning, but is kept for mirror
+    /// readers.
     pub is_accepted: bool,
 }
 
@@ -43,7 +44,7 @@ pub enum GapKind {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GapChange {
-    /// Offsets that a gap already covers change nothing, so this can be repeated.
+    /// Adds a gap. This is idempotent: offsets that a gap already covers change nothing.
     Add {
         partition: i32,
         kind: GapKind,
@@ -118,7 +119,7 @@ fn changed(mut gaps: Vec<Gap>, index: i32, link: &str, change: &GapChange) -> Ve
     gaps
 }
 
-/// Keeps the gaps in the order of their offsets, and without overlaps.
+/// Inserts a gap, merging it with those that it touches, and keeps `gaps` sorted by offset.
 fn add(gaps: &mut Vec<Gap>, mut new: Gap) {
     let Range { start, end } = new.offsets;
     let covers = |gap: &Gap| gap.offsets.start <= start && end <= gap.offsets.end;

@@ -37,20 +37,20 @@ pub struct Topic {
     pub topic_id: Uuid,
     /// The replicas (broker ids) of each partition; the index is the partition's number.
     pub partitions: Vec<Vec<i32>>,
-    /// The witnesses that the partitions were created with. The list may end early.
+    /// The witness that each partition was created with. Missing trailing entries mean none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub founding_witnesses: Vec<Option<i32>>,
-    /// The configs set on this topic; what is absent follows the broker's default.
+    /// The configs set on this topic. All others take the broker's default.
     pub configs: TopicConfigs,
     /// The producer id of the merge stage, if the topic is derived.
     pub aggregation_producer_id: Option<i64>,
-    /// The partitions that move or have moved, by index.
+    /// The reassignment state, by index, of each partition that is or has been reassigned.
     #[serde(default, with = "pairs")]
     pub moved: BTreeMap<i32, Moved>,
 }
 
 impl Topic {
-    /// `None` for a record that creates no topic.
+    /// Builds the topic that a `Topic` record creates. `None` for any other record.
     pub(crate) fn created_by(record: MetadataRecord) -> Option<Topic> {
         match record {
             MetadataRecord::Topic {
@@ -73,15 +73,15 @@ impl Topic {
     }
 }
 
-/// A broker as it registered.
+/// A broker's registration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerInfo {
     pub node_id: i32,
-    /// Id of the broker's data directory. It distinguishes a broker that comes back from one with
-    /// an empty disk.
+    /// The id of the broker's data directory. It distinguishes a restarted broker from one with an
+    /// empty disk.
     #[serde(with = "base64")]
     pub directory_id: Uuid,
-    /// Address for clients of the first listener. Records of earlier versions have no other.
+    /// The client address of the first listener. Records of earlier releases have only this one.
     pub host: String,
     pub port: u16,
     /// Addresses for clients, one for each listener (KIP-103).
@@ -89,7 +89,7 @@ pub struct BrokerInfo {
     pub endpoints: Vec<Endpoint>,
     #[serde(default)]
     pub rack: Option<String>,
-    /// Address for other brokers; absent on a broker that is alone.
+    /// The inter-broker address. `None` for a standalone broker.
     #[serde(default)]
     pub peer: Option<String>,
     /// See [`BrokerInfo::known_levels`].
@@ -105,7 +105,7 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// A broker as clients of one listener are told of it.
+/// A broker's address and rack, as advertised to the clients of one listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerAddress {
     pub node_id: i32,
@@ -136,17 +136,18 @@ impl BrokerInfo {
 /// The state that is built from the metadata log.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Image {
-    /// The shards of this broker. It is no metadata: it only enters this broker's decisions.
+    /// This broker's number of shards. It is not replicated metadata, and affects only the
+    /// decisions that this broker makes.
     pub(super) own_cores: Option<i32>,
     cluster_id: String,
-    /// `None` until the cluster has set one.
+    /// The cluster's feature level. `None` until one has been set.
     level: Option<i16>,
     store_claim: StoreClaim,
     topics: BTreeMap<String, Arc<Topic>>,
     names: HashMap<Uuid, String>,
     brokers: BTreeMap<i32, BrokerInfo>,
-    /// The data directories of brokers that are gone for good. These brokers have voted, so
-    /// another broker may take their node ids only by way of [`super::rejoin`].
+    /// The data directory ids of removed brokers, by node id. These brokers have voted, so their
+    /// node ids can be reused only through [`super::rejoin`].
     former: BTreeMap<i32, Uuid>,
     pub(crate) rejoins: Rejoins,
     /// The brokers that vote on the metadata; `None` while these are the cluster's initial voters.
@@ -156,27 +157,28 @@ pub struct Image {
     broker_configs: BTreeMap<Option<i32>, BTreeMap<String, String>>,
     /// The settings of the subscriptions to client metrics, by name.
     client_metrics: Arc<BTreeMap<String, ConfigMap>>,
-    /// By group id. A group without settings has no entry.
+    /// The settings of groups, by group id. A group without settings has no entry.
     group_configs: Arc<BTreeMap<String, ConfigMap>>,
     next_producer_id: i64,
-    /// By name, in YAML.
+    /// The YAML declarations of dashboards, by name.
     dashboards: BTreeMap<String, Arc<str>>,
     web_sessions: Arc<WebSessions>,
     policy: Arc<Policy>,
-    /// By derived topic.
+    /// The caller whose permissions each job runs with, by the id of its derived topic.
     owners: BTreeMap<Uuid, Arc<Caller>>,
-    /// By derived topic. A job that has only ever had one version has no entry.
+    /// The versions of each job, by derived topic id. A job that only ever had one has no entry.
     job_versions: BTreeMap<Uuid, Arc<Versions>>,
-    /// Keeps this broker's jobs in the catalogue: by derived topic, the definition in its configs,
-    /// and then those of its versions.
+    /// By derived topic id: the job definition in the topic's configs, followed by those of its
+    /// versions. Holding them here keeps them cached in this broker's catalogue.
     definitions: BTreeMap<Uuid, Arc<[Arc<Definition>]>>,
-    /// The jobs that [`first_release_jobs`] has rewritten, as they were written, until they begin.
+    /// The original form of each job that [`first_release_jobs`] has rewritten, until the job
+    /// starts.
     pub(super) first_release_jobs: BTreeMap<Uuid, StoredJob>,
-    /// By derived topic.
+    /// The source records that each job has missed, by derived topic id.
     job_gaps: BTreeMap<Uuid, Arc<JobGaps>>,
-    /// By topic and partition. A partition without gaps has no entry.
+    /// The gaps of links, by topic id and partition. A partition without gaps has no entry.
     gaps: BTreeMap<(Uuid, i32), Arc<[Gap]>>,
-    /// By topic, including those that have been promoted.
+    /// The mirrors by topic id, including those that have been promoted.
     mirrors: BTreeMap<Uuid, Arc<Mirror>>,
 }
 
@@ -184,8 +186,8 @@ pub struct Image {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Piece {
-    /// What there is one of. It comes first, so that a broker that does not know the level reads no
-    /// further.
+    /// The cluster-wide fields. This piece comes first, so that a broker that does not support the
+    /// level stops reading.
     Cluster {
         cluster_id: String,
         level: Option<i16>,
@@ -262,7 +264,7 @@ pub enum Piece {
     End,
 }
 
-/// A map with numbers as keys, which JSON has no form for inside of a tagged record.
+/// Serialises a map as a list of pairs, since numeric JSON keys do not work in a tagged record.
 mod pairs {
     use std::collections::BTreeMap;
 
@@ -299,7 +301,7 @@ impl Image {
                 }
             }
             MetadataRecord::StoreClaim { claim } => self.store_claim = claim,
-            // It describes the image as it is; see `snapshot`.
+            // A snapshot record only restates the current image; see `snapshot`.
             MetadataRecord::Snapshot { .. } => {}
             MetadataRecord::Broker(info) => {
                 self.former.remove(&info.node_id);
@@ -481,10 +483,11 @@ impl Image {
         self.definitions.remove(&topic_id);
     }
 
-    /// Call this after a change of the topic's configs or versions.
+    /// Rebuilds the topic's entry in `definitions`. Call it after its configs or versions change.
     fn define(&mut self, topic_id: Uuid) {
         let job_of = |image: &Image| image.topic_by_id(topic_id)?.configs.job();
-        // Snapshots and the logs of jobs get their copies from here.
+        // Convert the jobs to typed records here, since snapshots and job logs copy them from the
+        // image.
         if self.supports(Feature::JobRecords) && job_of(self).is_some() {
             if let Some(topic) = self.topic_mut(topic_id) {
                 topic.configs.store_as_record();
@@ -503,7 +506,7 @@ impl Image {
 
     /// All pieces of the image. [`Self::add`] puts them together again.
     pub fn pieces(&self) -> impl Iterator<Item = Piece> + '_ {
-        // All fields have names here, so that the compiler asks about a new one.
+        // List every field, so that adding one without handling it here is a compile error.
         let Image {
             cluster_id,
             level,
@@ -692,7 +695,7 @@ impl Image {
         }
     }
 
-    /// Takes the settings of brokers from another image.
+    /// Copies the dynamic broker configs from another image.
     pub fn take_broker_configs(&mut self, other: &Image) {
         self.broker_configs.clone_from(&other.broker_configs);
     }
@@ -713,7 +716,7 @@ impl Image {
         self.definitions.get(&topic_id)?.first()
     }
 
-    /// All versions of jobs that read a topic, each with the topic that it writes.
+    /// All job versions that read `topic`, each with its output topic.
     pub fn readers<'a>(
         &'a self,
         topic: &'a str,
@@ -725,7 +728,8 @@ impl Image {
         })
     }
 
-    /// The cores that bound the parallelism of new jobs. All brokers count like this one.
+    /// The cluster's total cores, which bound the parallelism of new jobs. Assumes that every
+    /// broker has as many as this one.
     pub fn cores(&self) -> Option<i32> {
         let own = self.own_cores?;
         Some(own.saturating_mul(i32::try_from(self.brokers.len()).ok()?))
@@ -803,7 +807,7 @@ impl Image {
         &self.web_sessions
     }
 
-    /// The settings of all subscriptions to client metrics. A change makes it another map.
+    /// The settings of all client metrics subscriptions. Each change yields a new `Arc`.
     pub fn client_metrics(&self) -> &Arc<BTreeMap<String, ConfigMap>> {
         &self.client_metrics
     }
@@ -812,7 +816,8 @@ impl Image {
         &self.policy
     }
 
-    /// The caller who last changed a topic's declaration; anonymous for those of earlier versions.
+    /// The caller who last changed a topic's declaration. Anonymous if an earlier release stored
+    /// it.
     pub fn owner_of(&self, topic_id: Uuid) -> Arc<Caller> {
         self.owners
             .get(&topic_id)

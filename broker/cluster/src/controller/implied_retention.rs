@@ -1,4 +1,4 @@
-//! The retention that jobs imply for a topic, if neither it nor the broker states one.
+//! The retention that jobs imply for a topic if neither the topic nor the broker configures one.
 //!
 //! | topic | is kept |
 //! |---|---|
@@ -27,7 +27,7 @@ pub fn is_stated(name: &str, configs: &ConfigMap, layers: &BrokerLayers<'_>) -> 
     configs.contains_key(name) || !layers.said(synonyms.iter().map(|it| it.name)).is_empty()
 }
 
-/// The configs that take the place of the defaults.
+/// Returns the retention configs that jobs imply for the topic. They override the defaults.
 pub fn implied(image: &Image, layers: &BrokerLayers<'_>, topic: &Topic) -> ConfigMap {
     let mut configs = ConfigMap::new();
     if is_stated(RETENTION_MS, &topic.configs, layers) {
@@ -54,7 +54,7 @@ pub fn awaits_jobs(image: &Image, layers: &BrokerLayers<'_>, topic: &Topic) -> b
         && image.readers(&topic.name).next().is_some()
 }
 
-/// Whether a job looks rows up in the topic.
+/// Whether any job reads the topic as a lookup table.
 fn is_table(image: &Image, topic: &str) -> bool {
     let mut plans = image.readers(topic).filter_map(|(_, job)| job.plan());
     plans.any(|plan| (plan.inputs().iter()).any(|(it, time)| it.topic == topic && time.is_none()))
@@ -78,8 +78,8 @@ pub fn related(image: &Image, topic_id: Uuid) -> BTreeSet<Uuid> {
     found
 }
 
-/// The records that store the retention of the tables of a job that is about to be deleted.
-/// Otherwise their rows could expire before the job is applied again.
+/// Returns records that store unlimited retention on the lookup tables of a job that is about to be
+/// deleted. Otherwise their rows could expire before the job is applied again.
 pub fn keep_tables(
     image: &Image,
     layers: &BrokerLayers<'_>,
@@ -99,10 +99,10 @@ pub fn keep_tables(
     records
 }
 
-/// Bounds the search, since jobs of earlier releases may form a cycle.
+/// The recursion limit of `needed`, since jobs of earlier releases may form a cycle.
 const DEPTH_MAX: u8 = 16;
 
-/// The time and the size that the topic needs; -1 is the largest number.
+/// The `retention.ms` and `retention.bytes` that the topic needs. `u64::MAX` stands for -1.
 fn needed(image: &Image, topic: &Topic, depth: u8) -> (u64, u64) {
     let own = |name| Some(topic.configs.get(name)?.trim().parse::<i64>().ok()? as u64);
     if let Some(ms) = own(RETENTION_MS) {

@@ -8,15 +8,17 @@ use super::topic_configs::TopicConfigs;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACT_AND_DELETE: &str = "compact,delete";
-/// By this clock, no row is deleted while event time stands still, or right after a backfill.
+/// The retention clock that goes by the newest record, so that no row is deleted while event time
+/// is stalled, or right after a backfill.
 const NEWEST: &str = "newest";
 
-/// Retention deletes whole segments, so rows stay up to this share of its time longer.
+/// Segments per retention period. Retention deletes whole segments, so rows outlive it by up to one
+/// segment's time.
 const SEGMENTS_PER_RETENTION: i64 = 4;
 const SEGMENT_MS_MAX: i64 = 7 * 24 * 3_600_000;
 
-/// Gives a topic the configs that its query implies, unless it has others. Those that it has got in
-/// this way, by its configs `before`, go with the query.
+/// Adds the configs that a topic's query implies, unless they are set explicitly. First removes
+/// those that the previous query, in `before`, implied.
 pub fn default_cleanup_policy(before: Option<&TopicConfigs>, configs: &mut TopicConfigs) {
     let job = configs.job().and_then(catalogue::declaration);
     let is_declared = |name: &str| job.as_ref().is_some_and(|it| it.configs.contains_key(name));
@@ -31,7 +33,7 @@ pub fn default_cleanup_policy(before: Option<&TopicConfigs>, configs: &mut Topic
     for (name, value) in implied(configs) {
         configs.entry(name.to_owned()).or_insert(value);
     }
-    // Clients see the text of a job, but not its bindings.
+    // Publish whether the job has row ids as a config, since clients see only the job's text.
     match configs
         .job()
         .and_then(catalogue::plan)
@@ -42,10 +44,12 @@ pub fn default_cleanup_policy(before: Option<&TopicConfigs>, configs: &mut Topic
     };
 }
 
-/// A topic of upserts is compacted. Retention would delete the rows of a table that have not
-/// changed for a while. It may delete those of past windows, and those that a TTL has ended.
+/// Returns the cleanup configs that the topic's query implies. A topic of upserts is compacted.
+/// Retention is off for a table, whose unchanged rows it would delete, but may delete the rows of
+/// past windows and those whose TTL has expired.
 fn implied(configs: &TopicConfigs) -> Vec<(&'static str, String)> {
-    // Compaction and a shorter retention would delete the records of other producers.
+    // Imply nothing for an adopted topic: compaction and a shorter retention would delete the
+    // records of other producers.
     if is_true(configs, AGGREGATION_ADOPTED) {
         return Vec::new();
     }
@@ -56,7 +60,8 @@ fn implied(configs: &TopicConfigs) -> Vec<(&'static str, String)> {
         return Vec::new();
     };
     let allows = |name: &str, value: &str| configs.get(name).is_none_or(|own| own == value);
-    // A user's own bounds have no effect on a compacted topic, and must not begin to delete rows.
+    // Enable deletion only if the user's own retention settings keep all valid rows. They have no
+    // effect on a compacted topic, and must not start to delete rows.
     let keeps_valid_rows = |needed_ms: &i64| {
         let own_ms = configs.get("retention.ms").and_then(|it| it.parse().ok());
         own_ms.is_none_or(|ms: i64| ms < 0 || ms >= *needed_ms)
@@ -72,7 +77,7 @@ fn implied(configs: &TopicConfigs) -> Vec<(&'static str, String)> {
     if let Some(retention_ms) = retention_ms {
         let segment_ms = (retention_ms / SEGMENTS_PER_RETENTION).min(SEGMENT_MS_MAX);
         implied.extend([
-            // The broker's `log.retention.bytes` would delete valid rows.
+            // Override the broker's `log.retention.bytes`, which would delete valid rows.
             ("retention.bytes", "-1".to_owned()),
             ("retention.ms", retention_ms.to_string()),
             ("segment.ms", segment_ms.to_string()),

@@ -1,11 +1,11 @@
 //! Gaps of jobs: source records that were gone before a job read them.
 //!
-//! Each version of a job counts them exactly in its own state, and reports its totals. They are
-//! kept here so that the warning outlives the version, and shows while the job does not run. It
-//! ends when somebody accepts the gap or resets the job.
+//! Each job version counts them exactly in its own state, and reports its totals. They are kept
+//! here so that the warning outlives the version, and shows while the job is not running. The
+//! warning ends when a user accepts the gap or resets the job.
 //!
-//! The windows that lack records, for any cause, are kept here too, until they are recomputed.
-//! So is a source whose records are gone as a whole, for as long as the topic has results of them.
+//! Windows that lack records, for any reason, are also recorded here until they are recomputed. So
+//! is a source that has been lost entirely, as long as the topic has results computed from it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,37 +26,39 @@ use super::record::MetadataRecord;
 /// The gaps of one job: at most one entry for each source partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobGaps {
-    /// The version of the last reset. What earlier versions miss is recomputed.
+    /// The version of the last reset. Reports of earlier versions are ignored, since the reset
+    /// recomputes their results.
     first_version: u32,
-    /// In the order of topic ids and partitions.
+    /// The gap of each source partition, sorted by topic id and partition.
     sources: Vec<SourceGap>,
-    /// The [producer ids](super::job_producers) of past versions. Stored snapshots have them
-    /// here. Gap records do not change them.
+    /// The [producer ids](super::job_producers) of past versions, kept here because stored
+    /// snapshots have them in this place. Applying a gap record does not change them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) producer_ids: Vec<Range<i64>>,
-    /// By version. The first entry also has those of earlier versions.
+    /// The incomplete windows of each version. The first entry includes those of earlier versions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     incomplete: Vec<(u32, Incomplete)>,
     /// See [`JobGapChange::Moved`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     moved: Option<(u32, i64)>,
-    /// Only the last one is named. Earlier releases ignore this.
+    /// The most recent source that the job has lost. Earlier releases ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former_source: Option<FormerSource>,
 }
 
-/// A topic that was deleted, or that the job no longer reads. No reset can give its results again.
+/// A source that was deleted, or that the job no longer reads. No reset can recompute its results.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerSource {
     pub topic: String,
-    /// The producer ids below this one have written the results, whose windows a reset skips. It is
-    /// 0 once a forced reset has left only those before the first record of the present sources.
+    /// Producer ids below this one wrote the results of this source, whose windows a reset skips. 0
+    /// once a forced reset has left only results from before the first record of the current
+    /// sources.
     pub producers_to: i64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SourceGap {
-    /// Its counts are those that nobody has accepted.
+    /// The missed input, counting only records whose loss has not been accepted.
     open: MissedInput,
     /// The last total of each recent version, the most recent report last.
     totals: Vec<(u32, Missed)>,
@@ -77,7 +79,7 @@ pub struct MissedInput {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum JobGapChange {
-    /// All that a version has missed since it began, so a report can be repeated.
+    /// A version's total missed input since it started. Totals make the report idempotent.
     Report {
         version: u32,
         totals: Vec<MissedInput>,
@@ -111,7 +113,7 @@ impl MissedInput {
 }
 
 impl JobGaps {
-    /// The gaps of a job that this version computes anew.
+    /// Empty gaps for a job that `version` recomputes after a reset.
     pub fn after_reset(version: u32) -> JobGaps {
         JobGaps {
             first_version: version,
@@ -223,7 +225,8 @@ impl SourceGap {
         self.totals.retain(|(of, _)| *of != version);
         self.totals.push((version, known.plus(new)));
         if self.totals.len() > 1 {
-            // During a handover, two versions miss the same offsets.
+            // Count only offsets not yet reported: during a handover, two versions miss the same
+            // ones.
             let unreported = total.to_offset.saturating_sub(self.open.to_offset);
             new = new.at_most(unreported.max(0).unsigned_abs());
         }
@@ -235,7 +238,8 @@ impl SourceGap {
     }
 }
 
-/// The records by which the jobs that have read a topic remember it. They precede its deletion.
+/// Returns records that mark a topic as a former source of each job that has read it. They must
+/// precede the topic's deletion.
 pub fn remember_source(image: &Image, topic_id: Uuid) -> Vec<MetadataRecord> {
     let Some(source) = image.topic_by_id(topic_id) else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! The producer ids of a job's versions, which tell its results from the records of clients.
+//! The producer ids of a job's versions, which distinguish its results from clients' records.
 //!
 //! The ids of a version that ended below level 33, or before a restore, may be missing. A client's
 //! id is never included.
@@ -11,14 +11,15 @@ use uuid::Uuid;
 use super::image::{Image, Topic};
 use super::job_steps::{producer_ids, producer_ids_of};
 
-/// Ids that a broker takes for its clients at once (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
+/// How many ids a broker reserves for clients at once (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub(crate) const BLOCK_SIZE: i64 = 1000;
-/// The most ranges that are remembered for a job. The oldest are dropped.
+/// The maximum number of id ranges stored for a job. The oldest are dropped.
 const RANGES_MAX: usize = 256;
-/// The level from which the records of the log imply the ids. All releases must replay it alike.
+/// The first feature level at which applying a record stores the ids of past versions. All releases
+/// must replay the log identically.
 const REMEMBERED_FROM: i16 = 33;
 
-/// The known ids of the past and current versions, in ascending order.
+/// The known producer ids of a job's past and current versions, in ascending order.
 pub fn of(image: &Image, topic: &Topic) -> Vec<Range<i64>> {
     let mut ranges = image.job_gaps(topic.topic_id).producer_ids.clone();
     if let Some(first) = topic.aggregation_producer_id {
@@ -45,7 +46,8 @@ pub(super) fn to_remember(image: &Image, topic_id: Uuid) -> Option<Vec<Range<i64
     (image.level() >= REMEMBERED_FROM && !ranges.is_empty()).then_some(ranges)
 }
 
-/// Joins ranges between which no block of clients fits. That covers the versions in between.
+/// Merges ranges whose gap is too small for a block of client ids. The result thus also covers the
+/// ids of the versions in between.
 fn joined(mut ranges: Vec<Range<i64>>) -> Vec<Range<i64>> {
     ranges.sort_by_key(|range| range.start);
     let mut joined: Vec<Range<i64>> = Vec::new();

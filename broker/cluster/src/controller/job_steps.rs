@@ -1,4 +1,4 @@
-//! Decides about the steps that the versions of a job report.
+//! Turns the handover steps that job versions report into metadata records.
 
 use streamgauge_catalog::binding;
 use streamgauge_catalog::catalogue::{self, Definition};
@@ -28,13 +28,14 @@ pub fn producer_ids(internal_partitions: i32) -> i64 {
     i64::from(internal_partitions) * OUTPUT_KINDS as i64
 }
 
-/// [`producer_ids`] for a version of this job, which writes to so many derived partitions.
+/// [`producer_ids`] for a version of this job whose derived topic has `partitions` partitions.
 pub(crate) fn producer_ids_of(job: &StoredJob, partitions: i32) -> i64 {
     let of_stages = layout_of(job).map_or(0, |layout| layout.partitions());
     producer_ids(partitions.max(of_stages))
 }
 
-/// The job with the layout for a version that begins now, and takes these upserts.
+/// Returns the job with a new physical plan, for a version that is about to start and that reads
+/// its source with these `upserts`.
 pub(crate) fn with_new_layout(
     image: &Image,
     job: &StoredJob,
@@ -98,7 +99,7 @@ fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataReco
     let has_ids = stored.is_some() || topic.aggregation_producer_id.is_some();
     let mut records = amend(image, topic, new.clone());
     if has_ids && count > producer_ids_of(old, partitions) {
-        // The version has written nothing, so it can move to a larger block.
+        // The version has written nothing, so it can switch to a larger block of producer ids.
         let first = image.next_producer_id();
         versions.amend(new);
         if let Some(only) = versions.newest_mut() {
@@ -145,7 +146,7 @@ fn migrate(
     ])
 }
 
-/// The versions of a job, also if it has only ever had this declaration.
+/// The stored versions of a job or, if there are none, a first version of `declaration`.
 fn versions_of(image: &Image, topic: &Topic, declaration: &StoredJob) -> Versions {
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     image.versions_of(topic.topic_id).map_or_else(
@@ -154,7 +155,7 @@ fn versions_of(image: &Image, topic: &Topic, declaration: &StoredJob) -> Version
     )
 }
 
-/// Leaves out the topics that would close a cycle of jobs.
+/// Adds newly matched topics to a job's sources, except those that would form a cycle of jobs.
 fn discover(
     image: &Image,
     topic_id: Uuid,
@@ -174,7 +175,7 @@ fn discover(
     Ok(amend(image, topic, new))
 }
 
-/// The records that give the newest version of a job other bindings.
+/// The records that replace the bindings of a job's newest version with those of `declaration`.
 fn amend(image: &Image, topic: &Topic, declaration: StoredJob) -> Vec<MetadataRecord> {
     let (topic_id, mut configs) = (topic.topic_id, topic.configs.clone());
     if configs.job().as_ref() == Some(&declaration) {
@@ -198,7 +199,7 @@ fn job_of(image: &Image, topic_id: Uuid) -> Result<(&Topic, StoredJob), String> 
     Ok((topic, declaration.ok_or("no job writes the topic")?))
 }
 
-/// A topic as the jobs that read it see it.
+/// Describes a topic as a source of jobs: whether it exists, its own job, and if it is compacted.
 pub fn declaration_of(image: &Image, name: &str) -> SourceTopic {
     image.topic(name).map_or(SourceTopic::Missing, |source| {
         let policy = source.configs.get("cleanup.policy");

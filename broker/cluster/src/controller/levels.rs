@@ -1,8 +1,8 @@
 //! The level of the cluster's formats: Kafka's feature `metadata.version` (KIP-584, KIP-778).
 //!
-//! While a cluster is upgraded, brokers of two releases work together. So a broker may write what
-//! the last release cannot read only once the cluster's level allows it: see [`super::features`].
-//! The level rises when all brokers know it: by an operator's request, or after a
+//! During an upgrade, brokers of two releases work together. So a broker may write formats that the
+//! last release cannot read only once the cluster's level allows it: see [`super::features`]. The
+//! level rises when all brokers support it: on an operator's request, or after a
 //! [countdown](super::countdown). It never falls, because the logs then hold the new formats.
 //!
 //! Levels are numbered like Kafka's metadata versions, so that Kafka's tools have names for them:
@@ -29,21 +29,21 @@ use super::record::MetadataRecord;
 /// Kafka's name for the feature.
 pub const METADATA_VERSION: &str = "metadata.version";
 
-/// The levels that this program knows.
+/// The feature levels that this build supports.
 pub const KNOWN: Levels = Levels {
     min: FIRST,
     max: 35,
 };
 
-/// The highest level of the last release, and the lowest at which this program works. It shares a
-/// cluster with no broker below it, so a controller raises a lower level at once.
+/// The highest level of the last release, and the lowest at which this build runs. No broker below
+/// it can be in the same cluster, so a controller raises a lower level immediately.
 pub const LAST_RELEASE: i16 = 34;
 pub const LAST_RELEASE_NAME: &str = "0.1.6";
 
 /// The level of clusters that have never set one.
 pub const FIRST: i16 = 29;
 
-/// The levels that a broker knows, both ends included.
+/// The inclusive range of feature levels that a broker supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Levels {
     pub min: i16,
@@ -51,7 +51,7 @@ pub struct Levels {
 }
 
 impl Levels {
-    /// Those of brokers from before there were levels.
+    /// The range assumed for brokers that predate feature levels.
     pub const FIRST: Levels = Levels {
         min: FIRST,
         max: FIRST,
@@ -63,22 +63,22 @@ impl Levels {
 }
 
 impl BrokerInfo {
-    /// The levels that the broker knows. Brokers from before there were levels do not say it.
+    /// The levels that the broker supports. Brokers that predate levels do not register any.
     pub fn known_levels(&self) -> Levels {
         self.levels.unwrap_or(Levels::FIRST)
     }
 }
 
-/// The way that a level is allowed to go (Kafka's `UpgradeType`).
+/// Whether a level change is requested as an upgrade or a downgrade (Kafka's `UpgradeType`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     Up,
     Down,
 }
 
-/// Decides about a new level, by the rules of Kafka's `FeatureControlManager`. `own_id` is this
-/// broker, and `running` has what other brokers have just said. The registrations alone could be
-/// outdated: a broker that has just gone back to the last release has yet to register.
+/// Validates a level change as Kafka's `FeatureControlManager` does, and returns its record.
+/// `own_id` is this broker. `running` has the levels that other brokers have just reported, since a
+/// broker that was just downgraded may not have registered again yet.
 pub fn change_level(
     image: &Image,
     own_id: i32,
@@ -119,7 +119,7 @@ pub fn change_level(
     }
 }
 
-/// The refusal of a feature's new level, in Kafka's words.
+/// The error for an invalid feature update, with Kafka's message.
 pub fn invalid(feature: &str, level: i16, reason: &str) -> Refusal {
     Refusal::new(
         ErrorCode::InvalidUpdateVersion,
@@ -127,7 +127,7 @@ pub fn invalid(feature: &str, level: i16, reason: &str) -> Refusal {
     )
 }
 
-/// Checks that a broker that registers knows the cluster's level.
+/// Checks that a registering broker supports the cluster's level.
 pub fn check(image: &Image, info: &BrokerInfo) -> Result<(), Refusal> {
     let (known, level) = (info.known_levels(), image.level());
     if known.contains(level) {

@@ -1,6 +1,7 @@
 //! Mirrors in the metadata: which link fills a topic, and from which topic of which cluster.
 //!
-//! This is no topic config, because all who may create topics could then use a link's login.
+//! This is not a topic config, because anyone allowed to create topics could then use a link's
+//! credentials.
 
 use serde::{Deserialize, Serialize};
 use streamgauge_config::ConfigMap;
@@ -15,7 +16,7 @@ use super::namesakes::check_directories;
 use super::record::MetadataRecord;
 use super::witnesses;
 
-/// The most partitions that one link mirrors. Each is named in every fetch.
+/// The maximum number of partitions that one link mirrors. Every fetch lists all of them.
 const LINK_PARTITIONS_MAX: usize = 10_000;
 const NO_MIRROR: &str = "the topic is no longer a mirror";
 
@@ -32,18 +33,20 @@ pub struct Mirror {
     /// The topic's name on the source, if the link has given the mirror a prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_topic: Option<String>,
-    /// `None` if a release that does not follow configs has written this record.
+    /// The configs that the link has set. `None` if written by a release that does not sync
+    /// configs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub managed_configs: Option<ManagedConfigs>,
     /// Whether the promotion was forced, so that the source may have had other end offsets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forced: bool,
-    /// A time before the first fetch. `None` for a mirror that an early release has created.
+    /// The creation time, which precedes the first fetch. `None` if an early release created the
+    /// mirror.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_ms: Option<i64>,
 }
 
-/// The configs that the link has set on a mirror. Any other value is an operator's.
+/// The configs that the link has set on a mirror. Any other value was set by an operator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagedConfigs {
     pub from_source: ConfigMap,
@@ -54,11 +57,11 @@ pub struct ManagedConfigs {
 #[serde(rename_all = "kebab-case")]
 pub enum MirrorState {
     Active,
-    /// The source's log no longer continues the mirror's.
+    /// Mirroring has stopped because the source's log no longer continues the mirror's.
     Stopped {
         reason: String,
     },
-    /// The topic is an ordinary one.
+    /// The mirror has been promoted to an ordinary topic.
     Promoted {
         /// The mirror's end offsets at its promotion. Unless that was forced, they were also the
         /// source's. Earlier releases left them out of a forced promotion.
@@ -66,7 +69,7 @@ pub enum MirrorState {
     },
 }
 
-/// A change that a link asks of the controller.
+/// A change to a mirror that a link requests from the controller.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[expect(
@@ -83,11 +86,11 @@ pub enum MirrorChange {
     State(MirrorState),
 }
 
-/// New configs for a mirror, and perhaps its promotion. All of it takes effect, or nothing.
+/// An atomic update of a mirror: new configs and, optionally, its promotion.
 #[derive(Debug, Clone)]
 pub struct MirrorUpdate {
     topic_id: Uuid,
-    /// The configs from which the new ones were derived.
+    /// The configs from which the new ones were derived. The update fails if they have changed.
     expected: ConfigMap,
     configs: ConfigMap,
     managed: Option<ManagedConfigs>,
@@ -170,7 +173,8 @@ fn add_replicas(
     let partitions = (0..).take(topic.partitions.len());
     let records = partitions.filter_map(|partition| {
         let (_, present) = topic.target(partition);
-        // The brokers that follow the preferred leader are in other racks.
+        // Start at the preferred leader: `brokers` alternates racks, so the next ones are in other
+        // racks.
         let leader = brokers.iter().position(|it| Some(it) == present.first());
         let (before, after) = brokers.split_at(leader.unwrap_or(0));
         let others = after
@@ -194,8 +198,9 @@ impl Mirror {
         matches!(self.state, MirrorState::Promoted { .. })
     }
 
-    /// Whether the link applies `retention.ms` or `retention.bytes` instead of the log. It does so
-    /// for the source's values, since the source may have raised them while the link was down.
+    /// Whether the link, rather than the log, enforces `name` (`retention.ms` or
+    /// `retention.bytes`). It does for values copied from the source, which may have raised them
+    /// while the link was down.
     pub fn defers_retention(&self, topic: &Topic, name: &str) -> bool {
         let is_followed = |name: &str| {
             let managed = self.managed_configs.as_ref();
@@ -235,7 +240,8 @@ pub fn decide(
             check_room(image, &mirror.link, new.partitions.unsigned_abs() as usize)?;
             let topic = create_topic(image, placement, &new, topic_id)?;
             check_directories(image, &new.name, ignores_case)?;
-            // In this order, the topic is never open for producers.
+            // The mirror record precedes the topic's, so that the topic is never writable by
+            // producers.
             return Ok(vec![MetadataRecord::Mirror { topic_id, mirror }, topic]);
         }
         (_, None) => return Err(invalid(NO_MIRROR.to_owned())),

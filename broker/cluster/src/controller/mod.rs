@@ -3,8 +3,8 @@
 //! The log is a Raft group like any partition; the broker that leads it is the controller. Its
 //! writer runs a decision on the image, appends the records to `__cluster_metadata` and waits until
 //! they are committed and applied. On every broker an applier follows the log: it opens or removes
-//! what the records name on this broker, and makes them part of the image. Everybody else reads the
-//! image.
+//! the affected local partitions, and applies the records to the image. All other code only reads
+//! the image.
 //!
 //! [`snapshot`] explains how the log is kept short, and [`levels`] how brokers of two versions read
 //! the same log.
@@ -66,18 +66,18 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The id that Kafka gives to that topic (`Uuid.METADATA_TOPIC_ID`).
 pub const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 
-/// Maximum number of decisions that may wait.
+/// The maximum number of decisions queued for the writer.
 const QUEUE_LENGTH_MAX: usize = 1024;
 
 type Decide = Box<dyn FnOnce(&Image) -> Vec<MetadataRecord> + Send>;
 
-/// A decision, and the sender that tells its caller when it is done.
+/// A queued decision, and the sender that reports its outcome to the caller.
 pub(crate) struct Write {
     decide: Decide,
     done: oneshot::Sender<Result<(), Refusal>>,
 }
 
-/// Reads the image and asks for changes.
+/// A handle for reading the metadata image and requesting changes to it.
 #[derive(Clone)]
 pub struct Controller {
     image: SharedImage,
@@ -116,13 +116,13 @@ impl Controller {
         *self.applied.borrow()
     }
 
-    /// Has the files of deleted topics removed that are still here. To be called once the image is
-    /// not older than the files, or those of a new topic could be taken for strays.
+    /// Requests removal of the remaining files of deleted topics. Call it only once the image is at
+    /// least as new as the files, or a new topic's files could be mistaken for strays.
     pub fn remove_strays(&self) {
         self.tidying.notify_one();
     }
 
-    /// The latest leader epoch that this broker has heard of as a partition's witness.
+    /// The latest leader epoch that this broker has recorded as a partition's witness.
     pub async fn witnessed_epoch(&self, group: PartitionKey) -> Option<i32> {
         let (reply, answer) = oneshot::channel();
         let question = WitnessEvent::LeaderEpoch { group, reply };
@@ -141,7 +141,8 @@ impl Controller {
             || self.read(|image| self.member.may_witness(image, group, from))
     }
 
-    /// Waits until the image knows this broker's directory, if that has replaced a lost one.
+    /// If this broker's data directory replaces a lost one, waits until the image shows the new
+    /// one.
     pub async fn wait_rejoined(&self) {
         let mut changes = self.changes();
         while !self.read(|image| self.member.is_current(image)) && changes.changed().await.is_ok() {
@@ -150,7 +151,7 @@ impl Controller {
 
     /// Waits until the image holds all records below that offset.
     pub async fn wait_applied(&self, offset: i64) {
-        // A controller that has stopped applies nothing more.
+        // Ignore the error: it means that the applier has stopped, and will apply nothing more.
         drop(
             self.applied
                 .clone()
@@ -159,7 +160,7 @@ impl Controller {
         );
     }
 
-    /// Looks at the image; see [`SharedImage::read`].
+    /// Runs `look` on the image under its read lock; see [`SharedImage::read`].
     pub fn read<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
         self.image.read(look)
     }
@@ -170,15 +171,15 @@ impl Controller {
             .change(|image| image.own_cores = i32::try_from(cores).ok());
     }
 
-    /// Receives a change whenever the image changes.
+    /// Returns a receiver that is notified when the image changes.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()
     }
 
-    /// Runs a decision on the newest image and makes its records part of it.
+    /// Runs `decide` on the latest image, and commits the records that it returns.
     ///
-    /// The answer that `decide` returns beside the records is returned here once the records are
-    /// committed and applied, and the partitions that they name are open.
+    /// Returns the second result of `decide` once the records are committed and applied, and their
+    /// partitions are open.
     pub fn write<T, F>(&self, decide: F) -> impl Future<Output = Result<T, Refusal>> + use<T, F>
     where
         T: Send + 'static,

@@ -8,12 +8,12 @@ use super::decide::Refusal;
 use super::image::Image;
 use super::{METADATA_TOPIC, METADATA_TOPIC_ID};
 
-/// The directories of the shards are named like the partitions of a topic of this name.
+/// The prefix of the shards' directories, which collide with partitions of a topic of this name.
 pub const SHARD_DIRECTORY_PREFIX: &str = "raft-state";
 
 /// The names and ids of the other topics that are spelled like this one, apart from case.
 pub fn namesakes(image: &Image, name: &str) -> Vec<(String, Uuid)> {
-    // Follows only the spellings with which some topic begins.
+    // Build the case variants letter by letter, keeping only prefixes of existing topic names.
     let is_prefix = |prefix: &String| {
         let next = image.topics_from(prefix).next();
         next.is_some_and(|topic| topic.name.starts_with(prefix))

@@ -47,9 +47,9 @@ impl Placed {
         self.directory.join(format!("{topic}-{index}"))
     }
 
-    /// Asks the shard to open a partition; the answer can be awaited later. See
-    /// [`Event::OpenBeside`] for `namesakes`, and [`Event::OpenSuccessor`] for `joins_after`.
-    /// Without the latter, the replica was lost with a former data directory, and stays closed.
+    /// Requests that the shard open a partition, without waiting. See [`Event::OpenBeside`] for
+    /// `namesakes`, and [`Event::OpenSuccessor`] for `joins_after`. If `joins_after` is `None`, the
+    /// replica was lost with a former data directory, and stays closed.
     pub(super) fn open(
         &self,
         topic: &Arc<str>,
@@ -112,7 +112,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// The members of a partition that has never moved.
+    /// The members of a partition that has never been reassigned.
     pub(super) fn of_initial_voters(
         initial_voters: Vec<i32>,
         founding_witness: Option<i32>,
@@ -187,7 +187,7 @@ pub(super) struct Opened {
 }
 
 impl Opening {
-    /// The partition, or the reason why it stays closed.
+    /// Waits for the shard, and returns the open partition or the reason why it stays closed.
     pub(super) async fn finish(self) -> Result<Opened, OpeningError> {
         let shard = self.shard.ok_or(OpeningError::NoShard)?;
         let opened = self.answer.await.map_err(|_| OpeningError::NoShard)??;
@@ -238,9 +238,9 @@ pub(super) async fn finish(opening: Option<Opening>) -> Slot {
     slot
 }
 
-/// Waits until the partition's leader may answer: its term's first entry is committed, so the high
-/// watermark covers all that was acknowledged before. Also returns if that will not happen, because
-/// the replica has failed or is deleted.
+/// Waits until this replica serves as leader: its term's first entry is committed, so the high
+/// watermark covers all earlier acknowledged writes. Also returns if the replica has failed or is
+/// deleted.
 pub(super) async fn wait_until_serving(handle: &PartitionHandle) {
     let changed = Arc::new(tokio::sync::Notify::new());
     loop {

@@ -10,16 +10,16 @@ use super::image::{Image, Topic};
 use super::record::MetadataRecord;
 use super::witnesses;
 
-/// The change that is requested for one partition.
+/// A reassignment request for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wish {
     pub topic: String,
     pub partition: i32,
-    /// `None` cancels the move that is under way.
+    /// The new replicas. `None` cancels the reassignment in progress.
     pub target: Option<Vec<i32>>,
 }
 
-/// Decides about the request for one partition.
+/// Returns the records that start, change or cancel a partition's reassignment.
 pub fn alter(
     image: &Image,
     placement: &Placement,
@@ -76,7 +76,7 @@ pub fn alter(
     Ok(vec![begin(target.clone())])
 }
 
-/// Decides what to do when a group has reached the members of the assignment with this epoch.
+/// Returns the records that complete the reassignment with this epoch, and start any follow-up.
 pub fn settled(image: &Image, topic_id: Uuid, partition: i32, epoch: u64) -> Vec<MetadataRecord> {
     let topic = image.topic_by_id(topic_id);
     let Some(topic) = topic.filter(|topic| topic.target(partition).0 == epoch) else {
@@ -103,13 +103,12 @@ pub fn settled(image: &Image, topic_id: Uuid, partition: i32, epoch: u64) -> Vec
     std::iter::once(done).chain(next).collect()
 }
 
-/// Decides about a replica whose files are damaged. It has forgotten part of what it promised by
-/// its votes and acknowledgements, so it must not pass for its former self. The group first goes on
-/// without it, which takes a majority that holds all that is committed, and then takes it in as a
-/// new replica.
+/// Returns the record that replaces a corrupt replica. It has lost some of its votes and
+/// acknowledged writes, so it must not act as the same member. The group first removes it, which
+/// takes a majority that holds all committed entries, and then adds it as a new replica.
 ///
-/// If the damaged replica was just being added, it would never catch up and the move would never
-/// end, so it is removed and added anew. The last replica stays as it is.
+/// A corrupt replica that is still being added is replaced too, or it would never catch up and the
+/// reassignment would never end. A partition's only replica is left as it is.
 pub fn replace(image: &Image, topic_id: Uuid, partition: i32, broker: i32) -> Vec<MetadataRecord> {
     let Some(topic) = image.topic_by_id(topic_id) else {
         return Vec::new();
@@ -120,8 +119,7 @@ pub fn replace(image: &Image, topic_id: Uuid, partition: i32, broker: i32) -> Ve
     if !is_wanted || others.is_empty() {
         return Vec::new();
     }
-    // If the current move was to be followed by another one, the partition still ends where that
-    // one leads.
+    // If the current reassignment has a follow-up, keep that as the final target.
     let moving = topic.reassignment(partition);
     let end = moving.and_then(|moving| moving.then.clone());
     vec![MetadataRecord::PartitionReassigning {
@@ -133,12 +131,12 @@ pub fn replace(image: &Image, topic_id: Uuid, partition: i32, broker: i32) -> Ve
     }]
 }
 
-/// The most partitions of internal topics that get more replicas at the same time.
+/// The maximum number of internal topic partitions that gain replicas concurrently.
 const GROWING_MAX: usize = 10;
 
-/// The partitions of an internal topic that have fewer replicas than they are to have, and that
-/// nobody has moved. To have added replicas and taken none away is no move, and neither is a new
-/// witness.
+/// The partitions of an internal topic that have fewer than `factor` replicas and were never
+/// reassigned. Only adding replicas, or getting a new witness, does not count as a reassignment
+/// here.
 pub fn lacking(topic: &Topic, factor: usize) -> impl Iterator<Item = (i32, &Vec<i32>)> {
     let partitions = (0..).zip(&topic.partitions);
     partitions.filter(move |(index, replicas)| {
@@ -155,8 +153,8 @@ pub fn lacking(topic: &Topic, factor: usize) -> impl Iterator<Item = (i32, &Vec<
     })
 }
 
-/// Gives partitions of an internal topic the replicas that they lack because the cluster had too
-/// few brokers when the topic was created. Whatever has been moved since is left as it is.
+/// Adds the replicas that an internal topic lacks because the cluster had too few brokers when it
+/// was created. Partitions that have been reassigned since are left as they are.
 ///
 /// The preferred leaders are spread over the replicas, because all partitions may have been created
 /// on one broker.
@@ -170,7 +168,8 @@ pub fn grow(
     let grown = lacking(topic, factor).filter_map(|(partition, replicas)| {
         let brokers = &placement.brokers;
         let turn = partition.unsigned_abs() as usize;
-        // All partitions with the same brokers lead from each of them before the next ones come.
+        // Each run of `factor` partitions gets the same brokers, with each as preferred leader
+        // once.
         let others = (0..brokers.len())
             .filter_map(|at| brokers.get((turn / factor + at) % brokers.len()))
             .filter(|broker| !replicas.contains(broker));

@@ -29,18 +29,19 @@ use super::web_sessions::WebSession;
 pub enum MetadataRecord {
     /// The identity of the cluster; in the first batch of a new log.
     Cluster { cluster_id: String },
-    /// The formats that brokers may write from here on; see [`super::levels`].
+    /// Sets the feature level, which limits the formats that brokers may write; see
+    /// [`super::levels`].
     Level { level: i16 },
     /// A piece of the image as it was at the offset `begins_at`, where the snapshot has its first
     /// record; see [`super::snapshot`].
     Snapshot { begins_at: i64, piece: Piece },
     /// The cluster's claim on the remote store, replacing the one that it had.
     StoreClaim { claim: StoreClaim },
-    /// A broker that is new, or has come back with another address.
+    /// Registers a new broker, or updates the address of a registered one.
     Broker(BrokerInfo),
-    /// A broker is gone for good.
+    /// Permanently removes a broker from the cluster.
     BrokerRemoved { node_id: i32 },
-    /// A broker has lost its data, and gets this directory; see [`super::rejoin`].
+    /// Assigns a new directory id to a broker that has lost its data; see [`super::rejoin`].
     DirectoryReplaced {
         node_id: i32,
         #[serde(with = "base64")]
@@ -73,7 +74,7 @@ pub enum MetadataRecord {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         witnesses: Vec<Option<i32>>,
     },
-    /// A partition is to get other replicas (KIP-455). Until it has them, it keeps its old ones.
+    /// Starts a partition reassignment (KIP-455). The old replicas stay until it completes.
     PartitionReassigning {
         #[serde(with = "base64")]
         topic_id: Uuid,
@@ -82,11 +83,11 @@ pub enum MetadataRecord {
         /// The witness that goes with `target`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         witness: Option<i32>,
-        /// The replicas that the partition is to get next, as soon as it has those of `target`.
+        /// The target of a follow-up reassignment, which starts as soon as this one completes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         then: Option<Vec<i32>>,
     },
-    /// A partition has the replicas that the reassignment with this epoch asked for.
+    /// Completes the partition reassignment with this epoch.
     PartitionReassigned {
         #[serde(with = "base64")]
         topic_id: Uuid,
@@ -109,7 +110,7 @@ pub enum MetadataRecord {
         broker_id: Option<i32>,
         configs: BTreeMap<String, String>,
     },
-    /// All settings of a subscription to client metrics; without any, it is gone.
+    /// All settings of a client metrics subscription. An empty map deletes the subscription.
     ClientMetricsConfigs {
         name: String,
         configs: BTreeMap<String, String>,
@@ -133,7 +134,7 @@ pub enum MetadataRecord {
         topic_id: Uuid,
         versions: Versions,
     },
-    /// The caller with whose rights the job of a derived topic runs.
+    /// The caller with whose permissions the job of a derived topic runs.
     Owner {
         #[serde(with = "base64")]
         topic_id: Uuid,
@@ -145,7 +146,7 @@ pub enum MetadataRecord {
         topic_id: Uuid,
         mirror: Mirror,
     },
-    /// The source records that a job has missed, replacing what was known of them.
+    /// The source records that a job has missed. Replaces the job's previous gaps.
     JobGaps {
         #[serde(with = "base64")]
         topic_id: Uuid,
@@ -160,12 +161,12 @@ pub enum MetadataRecord {
     },
     /// Changes of ACLs, users and quotas, which take effect together.
     Policy { changes: Vec<Change> },
-    /// A dashboard as it was written, in YAML; without a declaration it is gone.
+    /// Sets a dashboard's YAML declaration, or deletes the dashboard if that is `None`.
     Dashboard {
         name: String,
         declaration: Option<String>,
     },
-    /// A session of the web UI, or its end.
+    /// Sets a session of the web UI, or ends it if `session` is `None`.
     WebSession {
         key: String,
         session: Option<WebSession>,

@@ -22,13 +22,13 @@ use uuid::Uuid;
 use super::image::{Image, Piece, Topic};
 use super::record::MetadataRecord;
 
-/// What the image knows of brokers whose data directory was replaced.
+/// The rejoin state of brokers whose data directory was replaced.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Rejoins {
     /// Brokers that the metadata group has to remove before they may start.
     removing: BTreeSet<i32>,
-    /// By topic, partition and broker: the groups of which a former directory may have been a
-    /// member. The value is the epoch of an assignment that has since been reached without it.
+    /// The Raft groups that may have had a lost directory as a member, by topic id, partition and
+    /// broker. The value is the epoch of an assignment completed without it, or `None` until then.
     lost: BTreeMap<(Uuid, i32, i32), Option<u64>>,
 }
 
@@ -42,7 +42,8 @@ impl Rejoins {
         for topic in topics {
             for index in (0..).take(topic.partitions.len()) {
                 let key = (topic.topic_id, index, broker);
-                // During a move, the image does not name the former witness.
+                // Assume membership during a reassignment, when the image does not record the
+                // former witness.
                 if is_member(topic, index, broker) || topic.reassignment(index).is_some() {
                     self.lost.insert(key, None);
                 } else if topic.moved.contains_key(&index) {
@@ -56,7 +57,7 @@ impl Rejoins {
         self.removing.remove(&broker);
     }
 
-    /// Called when a partition may have reached its assignment.
+    /// If the partition's reassignment is complete, records which lost members it has removed.
     pub(super) fn reassigned(&mut self, topic: &Topic, index: i32) {
         if topic.reassignment(index).is_some() {
             return;
@@ -100,7 +101,8 @@ impl Rejoins {
         self.removing.contains(&broker)
     }
 
-    /// Whether the partition has yet to get back what it lost with a directory of the broker.
+    /// Whether the partition is still rebuilding the replica or witness lost with `broker`'s
+    /// directory.
     pub(crate) fn is_rebuilding(&self, topic: &Topic, index: i32, broker: i32) -> bool {
         let Some(&removed_in) = self.lost.get(&(topic.topic_id, index, broker)) else {
             return false;
@@ -108,13 +110,13 @@ impl Rejoins {
         let Some(moving) = topic.reassignment(index) else {
             return removed_in.is_none();
         };
-        // A move that changes only the witness is hidden from clients.
+        // A reassignment that changes only the witness is hidden from clients.
         let is_hidden = !topic.is_reassigning(index);
         let is_added = topic.adding(index).contains(&broker);
         match removed_in {
             None => is_hidden || is_added || moving.previous.contains(&broker),
-            // The entry stays for good. Only the move right after the removal rebuilds, and it
-            // takes no replica away.
+            // The entry in `lost` is permanent, so count only the reassignment that directly
+            // follows the removal, and that removes no replica.
             Some(epoch) => {
                 epoch == topic.settled(index)
                     && topic.removing(index).is_empty()
@@ -123,7 +125,7 @@ impl Rejoins {
         }
     }
 
-    /// Whether the partition's group may still count on a former directory of the broker.
+    /// Whether the partition's Raft group may still have a lost directory of `broker` as a member.
     pub(crate) fn is_lost(&self, topic_id: Uuid, index: i32, broker: i32) -> bool {
         self.lost.get(&(topic_id, index, broker)) == Some(&None)
     }
@@ -151,7 +153,8 @@ impl Member {
         replacement_epoch(self.directory_id) > 0
     }
 
-    /// False while the broker replays older metadata, whose assignments mean a former directory.
+    /// Whether the image is recent enough for this broker's directory. False while the broker
+    /// replays older metadata, whose assignments refer to a former directory.
     pub(super) fn is_current(self, image: &Image) -> bool {
         !self.is_replacement() || image.directory_of(self.broker) == Some(self.directory_id)
     }
@@ -196,7 +199,7 @@ pub(crate) fn is_expendable(topic: &Topic, broker: i32) -> bool {
         && replicas(topic, 0) == [broker]
 }
 
-/// Gives up the broker's data directory. Returns the records, and the id of the new directory. A
+/// Returns the records that replace the broker's data directory, and the new directory's id. A
 /// repeated request changes nothing.
 pub(crate) fn replace(image: &Image, broker: i32, nonce: Uuid) -> (Vec<MetadataRecord>, Uuid) {
     if let Some(directory_id) = granted(image, broker, nonce) {

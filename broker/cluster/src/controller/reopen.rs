@@ -1,4 +1,4 @@
-//! When partitions that could not be opened are tried again.
+//! The retry schedule for partitions that could not be opened.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 const WAIT_FIRST: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The wait until the next try. It grows with each try that leaves some partitions closed.
+/// The backoff between attempts. It grows with each attempt that leaves some partitions closed.
 pub(super) struct Reopen {
     backoff: Backoff,
     at: Instant,
@@ -26,7 +26,7 @@ impl Reopen {
         self.at
     }
 
-    /// Called after all closed partitions have been tried.
+    /// Schedules the next attempt. Call it after trying to open all closed partitions.
     pub fn tried(&mut self, some_are_closed: bool, now: Instant) {
         if !some_are_closed {
             self.backoff.reset();

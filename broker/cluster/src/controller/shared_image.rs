@@ -9,11 +9,11 @@ use super::image::Image;
 pub struct SharedImage(Arc<RwLock<Image>>);
 
 impl SharedImage {
-    /// Looks at the image. Keep it short: the applier waits.
+    /// Runs `look` on the image under the read lock. Keep it short, since it blocks the applier.
     ///
-    /// `look` gets the image as an argument and must not take the lock again. If the applier comes
-    /// to write between the two, all threads that need the image hang. That would be rare, so debug
-    /// builds panic each time.
+    /// `look` must not take the lock again. If the applier requests the write lock between the two
+    /// reads, all threads that need the image deadlock. That is rare, so debug builds panic on any
+    /// nested read.
     pub fn read<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
         #[cfg(debug_assertions)]
         let _look = nesting::Look::begin();
@@ -34,7 +34,7 @@ mod nesting {
         static IS_LOOKING: Cell<bool> = const { Cell::new(false) };
     }
 
-    /// Exists while this thread looks at an image.
+    /// A guard that exists while this thread holds the read lock of an image.
     pub struct Look;
 
     impl Look {

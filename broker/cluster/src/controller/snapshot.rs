@@ -1,4 +1,4 @@
-//! Snapshots of the image, so that the metadata log can begin later than at its first record.
+//! Snapshots of the image, which allow the start of the metadata log to be truncated.
 //!
 //! The controller writes a snapshot into the log itself: one record for each piece of the image,
 //! and nothing between them. Once they are committed, it moves the log's start up to the first of
@@ -9,13 +9,13 @@
 //!   … older records (to be removed) │ cluster │ broker │ topic │ topic │ end │ newer records …
 //! ```
 //!
-//! A broker that has read the log up to a snapshot passes over it. A broker whose log lacks records
-//! before that, because it was away for long or is new, takes its image from the snapshot.
+//! A broker that has read the log up to a snapshot skips it. A broker that lacks earlier records,
+//! because it is new or was down for long, builds its image from the snapshot.
 //!
-//! A snapshot counts only if it is whole. A controller may lose its leadership in the midst of one,
-//! and an append that seemed to have failed may get into the log before one. So each record names
-//! the offset at which its snapshot begins. The image holds everything before that offset, and the
-//! records must follow each other from there on.
+//! Only a complete snapshot is used. A controller may lose its leadership while writing one, and an
+//! append that seemed to have failed may enter the log before one. So each record has the offset at
+//! which its snapshot begins. The snapshot covers everything before that offset, and its records
+//! must be consecutive from there on.
 
 use super::image::{Image, Piece};
 use super::levels;
@@ -26,15 +26,15 @@ use super::record::MetadataRecord;
 pub enum Step {
     /// The record changes the image.
     Apply(MetadataRecord),
-    /// The image was older than the log's start. This one takes its place.
+    /// Replace the local image, which is older than the log's start, with this snapshot.
     Replace(Image),
-    /// The image is known to be this one.
+    /// A complete snapshot, which should equal the local image.
     Confirm(Image),
     /// The record changes nothing.
     Pass,
 }
 
-/// What the log holds, so that the controller knows when to write the next snapshot.
+/// A summary of the metadata log, from which the controller decides when to write a snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Contents {
     /// The offset at which the last whole snapshot begins.
@@ -45,14 +45,14 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Whether it is time for a snapshot: after `bytes_max`, and after twice the bytes of the last
-    /// snapshot. So snapshots are at most a third of what is written.
+    /// Whether a snapshot is due: the newer records exceed both `bytes_max` and twice the size of
+    /// the last snapshot. So snapshots are at most a third of the bytes written.
     pub fn wants_snapshot(&self, bytes_max: u64) -> bool {
         self.newer_bytes > bytes_max.max(2 * self.snapshot_bytes)
     }
 }
 
-/// The cluster writes formats that this program does not know.
+/// The cluster's feature level is higher than this build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the cluster has {} {level}, and this broker knows versions {} to {}; \
@@ -91,13 +91,13 @@ impl Replay {
         self.is_behind
     }
 
-    /// The log no longer holds the record that would be next.
+    /// Records that the next record has been deleted from the log, so that a snapshot is needed.
     pub fn miss(&mut self) {
         self.is_behind = true;
         self.snapshot = None;
     }
 
-    /// Takes the next record. `bytes` is its length.
+    /// Processes the next record, of length `bytes`, and returns its effect on the image.
     pub fn take(
         &mut self,
         offset: i64,

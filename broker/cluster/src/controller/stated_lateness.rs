@@ -1,5 +1,5 @@
-//! From `metadata.version` 35 on, a declaration without `allowed_lateness` counts late records. So
-//! the step to that level writes `0s` into the jobs that drop them. They keep their state.
+//! From `metadata.version` 35 on, a job without `allowed_lateness` includes late records. So the
+//! upgrade to that level writes `0s` into the existing jobs that drop them. They keep their state.
 
 use streamgauge_catalog::binding::with_stated_lateness;
 use streamgauge_catalog::version::Versions;
@@ -9,7 +9,7 @@ use super::image::Image;
 use super::job_steps::declaration_of;
 use super::record::MetadataRecord;
 
-/// The records that must precede these, in a batch for each job.
+/// If `records` raise the level to 35, returns the records to write first, one batch per job.
 pub(super) fn before(image: &Image, records: &[MetadataRecord]) -> Vec<Vec<MetadataRecord>> {
     let first = Feature::RevisedRows.level();
     let raises = |it: &_| matches!(it, MetadataRecord::Level { level } if *level >= first);

@@ -1,4 +1,4 @@
-//! The cluster's claim on its folder of the remote store, and how far its restore has come.
+//! The cluster's claim on its folder of the remote store, and the progress of its restore.
 //! docs/internals/tiered-storage.md explains how epochs fence an earlier cluster.
 
 use std::fmt;
@@ -7,27 +7,28 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreClaim {
-    /// `None` until the controller has looked at the store. It never changes after that.
+    /// This cluster's epoch. `None` until the controller has read the store; constant after that.
     pub epoch: Option<Epoch>,
-    /// An image in the store is numbered by its offset in the metadata log plus this, which rises
-    /// when that log has gone back. A new cluster raises it to 1 once its marker is in the store.
+    /// Added to an image's metadata log offset to number it in the store. It rises when that log
+    /// has gone back. A new cluster raises it to 1 once its marker is in the store.
     pub image_base: u64,
-    /// No broker serves clients while this is set.
+    /// The restore in progress, if any. No broker serves clients while this is set.
     pub restore: Option<Restore>,
 }
 
-/// One of the clusters that have had the same cluster id. A restore begins a later epoch.
+/// Identifies one of the clusters that have had the same cluster id. A restore begins a later
+/// epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Epoch {
     /// 0 for a cluster that was not restored.
     pub number: u64,
-    /// Random. It orders two clusters that have taken the same number at once.
+    /// A random tie-breaker between two clusters that took the same `number` concurrently.
     pub id: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// The object that says what is restored. `None` until the controller has chosen that.
+    /// The name of the object with the restore plan. `None` until the controller has made the plan.
     pub plan: Option<String>,
     /// How many of the plan's metadata records are in the log.
     pub applied: usize,
@@ -49,7 +50,7 @@ impl StoreClaim {
 }
 
 impl Epoch {
-    /// The reverse of `to_string`.
+    /// Parses the format that `to_string` writes.
     pub fn parse(text: &str) -> Option<Self> {
         let (number, id) = text.split_once('-')?;
         Some(Self {

@@ -15,7 +15,7 @@ use streamgauge_logical_plan::declaration::StoredJob;
 #[derive(Debug, Clone, Default)]
 pub struct TopicConfigs {
     values: ConfigMap,
-    /// Counts only while `aggregation` is its text.
+    /// The stored job. It is valid only while its text equals the `aggregation` config.
     job: StoredJob,
 }
 
@@ -33,13 +33,14 @@ impl TopicConfigs {
         self.job = job;
     }
 
-    /// These configs in place of all present ones. The job stays if its text does.
+    /// Returns a copy with all configs replaced by `values`. The job is kept if its text is
+    /// unchanged.
     pub fn replaced_by(&self, values: ConfigMap) -> TopicConfigs {
         let job = self.job.clone();
         TopicConfigs { values, job }
     }
 
-    /// Has the job serialized as a record from now on.
+    /// Marks the job to be serialised as a typed record.
     pub(super) fn store_as_record(&mut self) {
         self.job = self.job().unwrap_or_default();
         self.job.is_record = true;

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 pub const AGE_MS_MAX: i64 = 30 * DAY_MS;
 const IDLE_MS_MAX: i64 = DAY_MS;
 const DAY_MS: i64 = 86_400_000;
-/// A use is recorded only if the last recorded one is so old.
+/// The minimum time between two recorded uses of a session.
 const USE_INTERVAL_MS: i64 = 3_600_000;
-/// At these limits, a new session ends the least recently used one.
+/// At either of these limits, a new session evicts the least recently used one.
 const SESSIONS_MAX: usize = 10_000;
 const SESSIONS_PER_USER_MAX: usize = 100;
 
@@ -43,12 +43,12 @@ pub enum SessionChange {
     End,
 }
 
-/// By key.
+/// All sessions of the web UI, keyed by the hash of their token.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WebSessions(pub BTreeMap<String, WebSession>);
 
 impl WebSessions {
-    /// Returns the sessions to set, and with `None` those to remove.
+    /// Returns the updates that `change` causes, by session key. `None` removes a session.
     pub fn decide(&self, key: String, change: SessionChange) -> Vec<(String, Option<WebSession>)> {
         match (change, self.0.get(&key)) {
             (SessionChange::Begin(new), _) => {

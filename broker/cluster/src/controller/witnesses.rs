@@ -1,15 +1,15 @@
 //! Which broker is the witness of a partition with two replicas; see
 //! [`streamgauge_replica::replication::witness`].
 //!
-//! The witness belongs to the assignment, and changes by a move like the replicas. Clients are told
-//! neither of the witness nor of a move that changes nothing else.
+//! The witness is part of the assignment, and changes by a reassignment like the replicas. Clients
+//! see neither the witness nor a reassignment that changes only the witness.
 
 use super::cordon::cordoned;
 use super::decide::Placement;
 use super::image::{Image, Topic};
 use super::record::MetadataRecord;
 
-/// The most partitions that get another witness at the same time.
+/// The maximum number of partitions whose witness is changed concurrently.
 const MENDING_MAX: usize = 100;
 
 /// The witness for these replicas, if they need one and can have one. A broker that is not `fenced`
@@ -47,7 +47,8 @@ pub fn mend(image: &Image, placement: &Placement, absent: &[i32]) -> Vec<Metadat
     let absent = &[absent, &cordoned(image)].concat();
     for topic in image.topics() {
         for (partition, replicas) in (0..).zip(&topic.partitions) {
-            // Without a witness that works, the move needs both replicas.
+            // Skip unless both replicas are up: without a working witness, the reassignment needs
+            // both.
             if replicas.len() != 2 || !replicas.iter().all(|id| placement.brokers.contains(id)) {
                 continue;
             }
@@ -71,7 +72,8 @@ fn mend_one(
 ) -> Option<MetadataRecord> {
     let (present, (_, replicas)) = (topic.witness(partition), topic.target(partition));
     if present.is_some_and(|id| image.rejoins.is_lost(topic.topic_id, partition, id)) {
-        // The witness has lost its state. Both replicas must agree to remove it.
+        // The witness has lost its state, so remove it and add one anew. The removal needs both
+        // replicas.
         return Some(MetadataRecord::PartitionReassigning {
             topic_id: topic.topic_id,
             partition,

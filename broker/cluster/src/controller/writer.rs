@@ -30,7 +30,7 @@ use super::{Controller, METADATA_TOPIC, METADATA_TOPIC_ID, QUEUE_LENGTH_MAX, Wri
 /// A snapshot is written in batches of about this size.
 const SNAPSHOT_BATCH_BYTES: usize = 512 * 1024;
 
-/// The smallest segments of the metadata log.
+/// The minimum segment size of the metadata log.
 const SEGMENT_BYTES_MIN: i64 = 4 * 1024;
 
 /// The reason why the metadata log could not be opened.
@@ -137,8 +137,8 @@ async fn open_log(placed: &Placed, joins_after: u64) -> Result<PartitionHandle, 
         .await
         .map_err(|error| ControllerError::Open(error.to_string()))?;
     let handle = opened.handle;
-    // The settings name the initial voters. Others may vote by now, and this broker reaches them
-    // only after the log is open.
+    // Wait for leadership only if the log has no peers. The settings name only the initial voters:
+    // others may vote by now, and this broker reaches them only after the log is open.
     if !opened.has_peers {
         wait_until_serving(&handle).await;
         let view = handle.view();
@@ -149,8 +149,8 @@ async fn open_log(placed: &Placed, joins_after: u64) -> Result<PartitionHandle, 
     Ok(handle)
 }
 
-/// Nothing but a snapshot ends the life of a metadata record. The segments are small, so that those
-/// before a snapshot can be removed soon.
+/// The metadata log's config. It has no retention, since only a snapshot makes records obsolete.
+/// Segments are small, so that those before a snapshot can be removed soon.
 fn metadata_log_config(broker: &BrokerConfig) -> TopicConfig {
     let bytes = i64::from(broker.metadata_log_max_record_bytes_between_snapshots) / 4;
     let segment_bytes_max = broker.topic_defaults.segment_bytes;
@@ -170,20 +170,20 @@ fn metadata_log_config(broker: &BrokerConfig) -> TopicConfig {
 }
 
 impl Writer {
-    /// Handles decisions until nobody can ask for one any more.
+    /// Handles queued decisions until all senders have been dropped.
     pub async fn run(mut self) {
         // The leader epoch for which `take_over` last succeeded.
         let mut led_epoch = -1;
         let view = Arc::clone(self.log.view());
         loop {
             tokio::select! {
-                // Requests come first: if a full disk prevents the take-over, the callers must
-                // still get their answers.
+                // Poll requests first, so that callers get a response even if a full disk keeps
+                // failing `take_over`.
                 biased;
                 write = self.writes.recv() => {
                     let Some(write) = write else { return };
                     let result = self.write(write.decide).await;
-                    // The caller may have gone away.
+                    // The caller may have dropped the receiver.
                     drop(write.done.send(result));
                     self.shorten_log().await;
                 }
@@ -199,8 +199,8 @@ impl Writer {
         }
     }
 
-    /// Prepares a new term as the controller: all that was committed before must be in the image,
-    /// and a new log gets the cluster's id and the newest formats.
+    /// Starts a term as the controller: waits until the image has all committed records, and writes
+    /// the cluster id and the highest feature level to a new log.
     async fn take_over(&mut self) -> Result<(), Refusal> {
         self.catch_up().await;
         if self.image.read(|image| !image.cluster_id().is_empty()) {
@@ -211,7 +211,7 @@ impl Writer {
             streamgauge_process::ids::to_base64(streamgauge_process::ids::new_id())
         });
         let level = levels::KNOWN.max;
-        // This comes first, so that no broker knows the cluster without knowing of its restore.
+        // Write the restore claim first, so that no broker sees the cluster id without it.
         let restore = self.config.remote().restores.then(|| {
             let claim = StoreClaim::of_restore();
             MetadataRecord::StoreClaim { claim }
@@ -224,8 +224,9 @@ impl Writer {
         self.commit(records).await
     }
 
-    /// Raises a level below the last release's before anything else is decided. Earlier brokers are
-    /// not connected to this one, so a majority of the voters has been started with this release.
+    /// Raises the level to the last release's if it is lower, before any other decision. Older
+    /// brokers cannot connect to this one, so a majority of the voters has been started with this
+    /// release.
     async fn raise_old_level(&mut self) -> Result<(), Refusal> {
         let (from, level) = (self.image.read(Image::level), levels::LAST_RELEASE);
         if from >= level || self.image.read(|image| image.cluster_id().is_empty()) {
@@ -280,7 +281,7 @@ impl Writer {
                 .map_err(|error| AppendError::InvalidRecord(error.to_string()))?;
             let appended = self.log.append(batch, Acks::All).answer().await?;
             if appended.base_offset != next {
-                // Something has come in between, so nobody will take this snapshot.
+                // Another record was appended in between, which invalidates this snapshot.
                 return Err(AppendError::NotLeader);
             }
             next = appended.last_offset + 1;
@@ -306,7 +307,7 @@ impl Writer {
         if !self.log.view().is_serving() {
             return Err(not_controller());
         }
-        // A new leader must not decide on an older image.
+        // Catch up first, so that a new leader does not decide on a stale image.
         self.catch_up().await;
         self.raise_old_level().await?;
         let records = self.image.read(decide);
@@ -347,7 +348,7 @@ impl Writer {
     }
 }
 
-/// Returns when this broker leads the log in another epoch than the given one.
+/// Waits until this broker leads the log in an epoch other than `epoch`.
 async fn until_leading(view: &PartitionView, epoch: i32) {
     let changed = Arc::new(tokio::sync::Notify::new());
     loop {

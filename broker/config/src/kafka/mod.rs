@@ -36,7 +36,7 @@ pub(super) fn setting_of(variable: &str) -> Option<String> {
     Some(name.replace("...", "-").replace("..", "_").to_lowercase())
 }
 
-/// Whether Kubernetes has made this variable for a Service in the pod's namespace.
+/// Whether Kubernetes generated this environment variable for a Service in the pod's namespace.
 pub(super) fn is_service_link(variable: &str, value: &str) -> bool {
     static LINK: LazyLock<Regex> = LazyLock::new(|| {
         let link = "(_SERVICE_(HOST|PORT(_.+)?)|_PORT_[0-9]+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)$";
@@ -45,7 +45,7 @@ pub(super) fn is_service_link(variable: &str, value: &str) -> bool {
     LINK.is_match(variable) || variable.ends_with("_PORT") && value.contains("://")
 }
 
-/// The settings for which [`may_ignore`] holds.
+/// The Kafka settings that were given, but that a broker can run without; see [`may_ignore`].
 #[derive(Debug, Default)]
 pub(super) struct KafkaSettings(BTreeMap<String, StaticValue>);
 
@@ -65,7 +65,7 @@ impl KafkaSettings {
 
     /// Records a setting for which [`may_ignore`] holds.
     pub fn insert(&mut self, name: &str, value: StaticValue, settings: &mut StaticSettings) {
-        // A listener that is meant to use Kerberos must not fall back to other mechanisms.
+        // Enable no mechanisms, so that a listener meant for Kerberos does not fall back to others.
         if let Some(prefix) = name.strip_suffix(MECHANISMS) {
             let settings = match prefix.strip_prefix("listener.name.") {
                 Some(listener) => settings.scope(scope_of(listener.trim_end_matches('.'))),
@@ -115,7 +115,7 @@ impl KafkaSettings {
         let reached_at = own.map_or_else(|| text(settings, PEER_LISTENER), Clone::clone);
         let reached_at = reached_at.rsplit('@').next().unwrap_or_default();
         let Listener { host, port, .. } = &controller.bound;
-        // Nobody connects from outside to an address on loopback, so no other interface is opened.
+        // If peers connect through loopback, do not bind any other interface.
         let is_local = reached_at
             .strip_suffix(&format!(":{port}"))
             .is_some_and(|host| !is_public(host));
@@ -159,8 +159,8 @@ impl KafkaSettings {
         Some(ControllerListener { bound, host, port })
     }
 
-    /// Makes this broker the only voter. Kafka learns the voters of a dynamic quorum from
-    /// `kafka-storage format`, so bootstrap servers other than this broker do not tell enough.
+    /// Makes this broker the only voter. Fails if the bootstrap servers name another node, whose id
+    /// is unknown: Kafka gets the voters of a dynamic quorum from `kafka-storage format`.
     fn found_alone(
         &self,
         settings: &mut StaticSettings,
@@ -187,7 +187,8 @@ impl KafkaSettings {
             let voter = format!("{}@{}", text(settings, "node.id"), controller.address());
             self.set(settings, VOTERS, &voter);
         } else if !self.list(ZOOKEEPER).is_empty() {
-            // Each broker of the cluster would otherwise found one of its own.
+            // Reject a ZooKeeper setup: each of its brokers would otherwise form a cluster of its
+            // own.
             return Err(ConfigProblem::Conflict {
                 origin: self.origin(ZOOKEEPER),
                 reason: format!(
@@ -199,7 +200,8 @@ impl KafkaSettings {
         Ok(())
     }
 
-    /// Refuses to send in plaintext what Kafka would have protected between brokers.
+    /// Fails if inter-broker traffic would be plaintext here, but protected by TLS or SASL in
+    /// Kafka.
     fn check_peer_security(
         &self,
         settings: &StaticSettings,
@@ -233,7 +235,7 @@ impl KafkaSettings {
         self.0.get(name).map(|value| value.origin.clone())
     }
 
-    /// Sets what follows from the controller listener.
+    /// Sets a setting that is derived from the controller listener, with that listener's origin.
     fn set(&self, settings: &mut StaticSettings, name: &str, text: &str) {
         let origin = self.origin(CONTROLLER_NAMES).unwrap_or(Origin::Program);
         set(settings, name, text, origin);
@@ -270,7 +272,7 @@ fn text(settings: &StaticSettings, name: &str) -> String {
     value.unwrap_or_default()
 }
 
-/// An empty list is refused by its definition, and leaves the default.
+/// Sets a broker setting unless the value is invalid. An empty list thus leaves the default.
 fn set(settings: &mut StaticSettings, name: &str, text: &str, origin: Origin) {
     if let Some(definition) = broker_definition(name) {
         drop(settings.set(definition, text, origin));

@@ -44,9 +44,8 @@ pub fn encode<R: LogRecord>(
     Ok(batches)
 }
 
-/// Encodes the records as one batch of a producer's transaction. The batch has no sequence, as with
-/// Kafka's coordinators: it does not come from the producer itself, and a repeated one does no
-/// harm.
+/// Encodes the records as one batch of a producer's transaction. As with Kafka's coordinators, the
+/// batch has no sequence number: the producer does not send it itself, and a duplicate is harmless.
 pub fn encode_transactional<R: LogRecord>(
     records: &[R],
     timestamp_ms: i64,
@@ -63,7 +62,7 @@ pub fn encode_transactional<R: LogRecord>(
     Ok(builder.build()?)
 }
 
-/// Lengths, deltas and attributes of a record, each at its longest.
+/// The maximum encoded size of a record's lengths, deltas and attributes.
 const RECORD_OVERHEAD_BYTES_MAX: usize = 32;
 
 /// Decodes a run of whole batches, oldest first. Records of unknown kinds are left out.

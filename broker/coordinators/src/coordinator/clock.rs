@@ -1,15 +1,15 @@
-//! The time by which coordinators measure how long their clients have been silent.
+//! The clock with which coordinators measure session and other client timeouts.
 //!
-//! Somebody may set the wall clock, or it may be wrong when a machine starts. If sessions went by
-//! it, such a jump would end all of them at once. So time inside a coordinator is steady: it starts
-//! as the wall clock's and then passes evenly. Records hold the wall clock's time, because
-//! coordinators on other brokers read them, too. [`Clock::wall_ahead_ms`] is what lies between.
+//! The wall clock can jump, because it is set or was wrong at boot, and a jump would expire all
+//! sessions at once. So a coordinator uses a monotonic clock that starts at the wall-clock time.
+//! Records hold wall-clock times, because coordinators on other brokers read them too.
+//! [`Clock::wall_ahead_ms`] is the offset between the two clocks.
 
 use std::sync::Arc;
 
 type Source = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// Tells the time in milliseconds since the epoch.
+/// A monotonic clock and the wall clock, both in milliseconds since the Unix epoch.
 #[derive(Clone)]
 pub struct Clock {
     steady: Source,
@@ -27,18 +27,18 @@ impl Clock {
         }
     }
 
-    /// The time for decisions.
+    /// The current monotonic time, which coordinators use for all decisions.
     pub fn now_ms(&self) -> i64 {
         (self.steady)()
     }
 
-    /// What has to be added to a time of [`Self::now_ms`] to have the wall clock's.
+    /// The offset to add to a time from [`Self::now_ms`] to get the wall-clock time.
     pub fn wall_ahead_ms(&self) -> i64 {
         (self.wall)().saturating_sub((self.steady)())
     }
 }
 
-/// For coordinators that go by the wall clock alone.
+/// Uses one wall clock for both the monotonic and the wall-clock time.
 impl<F: Fn() -> i64 + Send + Sync + 'static> From<Arc<F>> for Clock {
     fn from(wall: Arc<F>) -> Self {
         Self {
@@ -48,7 +48,7 @@ impl<F: Fn() -> i64 + Send + Sync + 'static> From<Arc<F>> for Clock {
     }
 }
 
-/// Moves a time that a record holds. Negative ones stand for no time.
+/// Shifts a record's timestamp by `by_ms`. A negative timestamp means none, and is left unchanged.
 pub fn shift(time_ms: &mut i64, by_ms: i64) {
     if *time_ms >= 0 {
         *time_ms = time_ms.saturating_add(by_ms).max(0);

@@ -11,10 +11,10 @@ use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 
-/// Where requests to one partition's coordinator go.
+/// The sender for requests to one partition's coordinator.
 pub type Mailbox<M> = mpsc::Sender<Envelope<M>>;
 
-/// One task for each partition that this broker leads.
+/// The coordinators of an internal topic: one task for each partition that this broker leads.
 pub struct Coordinators<M: Machine> {
     settings: RuntimeSettings,
     clock: Clock,
@@ -24,8 +24,8 @@ pub struct Coordinators<M: Machine> {
 }
 
 impl<M: Machine> Coordinators<M> {
-    /// Leads no partition yet. `partition_count` is the number of partitions with which the topic
-    /// will be created if it does not exist.
+    /// Creates an empty set of coordinators. `partition_count` is the number of partitions with
+    /// which the topic will be created if it does not exist.
     pub fn new(settings: RuntimeSettings, clock: impl Into<Clock>, partition_count: i32) -> Self {
         Self {
             partition_count: AtomicI32::new(partition_count),
@@ -35,8 +35,8 @@ impl<M: Machine> Coordinators<M> {
         }
     }
 
-    /// Sets the number of partitions that the topic really has. It counts even if the settings say
-    /// something else by now: an id must not move while its topic exists.
+    /// Sets the topic's actual partition count. It overrides the configured one, because an id must
+    /// map to the same partition for as long as the topic exists.
     pub fn set_partition_count(&self, count: i32) {
         let before = self.partition_count.swap(count, Ordering::Relaxed);
         if before != count {
@@ -62,8 +62,8 @@ impl<M: Machine> Coordinators<M> {
     /// which loads the log first, and replaces a task of an earlier leadership. Must be called
     /// within a tokio runtime.
     ///
-    /// `effects` makes the sink for effects. It gets a sender for the requests that follow from
-    /// them.
+    /// `effects` builds the sink for the coordinator's side effects. It is passed a sender for
+    /// follow-up requests to that coordinator.
     pub fn become_leader(
         &self,
         partition: i32,
@@ -114,12 +114,12 @@ impl<M: Machine> Coordinators<M> {
             .collect()
     }
 
-    /// Asks the coordinator of an id.
+    /// Sends a request to the coordinator of `id`, and returns its reply.
     pub async fn ask_for(&self, id: &str, request: M::Request) -> Result<M::Reply, ErrorCode> {
         self.ask(self.partition_for(id), request).await
     }
 
-    /// Asks the coordinator of a partition; NOT_COORDINATOR if it is on another broker.
+    /// Sends a request to a partition's coordinator. Fails with NOT_COORDINATOR if it is not local.
     pub async fn ask(&self, partition: i32, request: M::Request) -> Result<M::Reply, ErrorCode> {
         let mailbox = self
             .partitions
@@ -131,7 +131,7 @@ impl<M: Machine> Coordinators<M> {
     }
 }
 
-/// Asks one coordinator.
+/// Sends a request to `mailbox` and awaits the reply. Fails with NOT_COORDINATOR if it is gone.
 pub async fn ask<M: Machine>(
     mailbox: Option<Mailbox<M>>,
     request: M::Request,
@@ -153,6 +153,6 @@ pub fn partition_for(id: &str, count: i32) -> i32 {
     let hash = id.encode_utf16().fold(0i32, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(i32::from(unit))
     });
-    // `Utils.abs`: the one value without a positive counterpart counts as 0.
+    // As in Kafka's `Utils.abs`, `i32::MIN` maps to 0.
     hash.checked_abs().unwrap_or(0) % count.max(1)
 }

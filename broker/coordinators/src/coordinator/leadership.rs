@@ -11,13 +11,12 @@ use std::sync::{Mutex, PoisonError};
 pub struct Taken(Mutex<HashMap<i32, i32>>);
 
 impl Taken {
-    /// Calls `take_up` for partitions that this broker leads now, and `lay_down` for those that it
-    /// no longer leads. A partition that was lost and won again in between is laid down and taken
-    /// up anew.
+    /// Calls `take_up` for partitions that this broker has started to lead, and `lay_down` for
+    /// those that it no longer leads. If the leader epoch has changed, it calls `lay_down` and then
+    /// `take_up`.
     ///
-    /// `partitions` lists the partitions that have a replica here. It is called under the lock:
-    /// with an older list, partitions that another caller has just taken up would be laid down
-    /// again.
+    /// `partitions` lists the partitions with a local replica. It is called under the lock, since a
+    /// stale list would stop coordinators that another caller has just started.
     pub fn follow(
         &self,
         partitions: impl FnOnce() -> Vec<PartitionHandle>,
@@ -46,7 +45,7 @@ impl Taken {
                 _ => {}
             }
         }
-        // Replicas may have moved away.
+        // Stop the coordinators of partitions that no longer have a replica on this broker.
         taken.retain(|index, _| {
             let stays = here.contains(index);
             if !stays {

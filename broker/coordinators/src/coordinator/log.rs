@@ -30,8 +30,8 @@ pub trait CoordinatorLog: Send + Sync + 'static {
         now_ms: i64,
     ) -> BoxFuture<'static, Result<i64, ErrorCode>>;
 
-    /// Whole committed batches from `offset` (or from the log's start if that is later), a few MiB
-    /// at most.
+    /// Reads whole committed batches from `offset`, or from the log's start if that is later.
+    /// Returns a few MiB at most.
     fn read_from(&self, offset: i64) -> BoxFuture<'static, Result<CommittedBatches, ErrorCode>>;
 }
 

@@ -5,22 +5,22 @@ use bytes::Bytes;
 use streamgauge_protocol::batch::{TransactionMarker, TransactionResult};
 use streamgauge_storage::producer_state::VerificationGuard;
 
-/// Names a waiting caller within one partition's coordinator.
+/// Identifies a request that awaits its reply, within one partition's coordinator.
 pub type Token = u64;
 
 /// The state of one partition's coordinator. It has no clock and no log: the caller passes the time
 /// and writes what the machine decides.
 pub trait Machine: Sized + Send + 'static {
-    /// Name in log messages.
+    /// The coordinator's name in log messages.
     const NAME: &'static str;
     type Settings: Clone + Send + Sync + 'static;
     type Request: Send + 'static;
     type Reply: Send + 'static;
     type Record: LogRecord + Send + 'static;
-    /// Work to be done after the commit, besides answering.
+    /// A side effect to carry out after the commit, in addition to the replies.
     type Effect: Send + 'static;
 
-    /// The state before the first record.
+    /// Creates the initial state, before any record is replayed.
     fn new(settings: Self::Settings, now_ms: i64) -> Self;
 
     /// Applies an entry that was read back from the log.
@@ -32,8 +32,8 @@ pub trait Machine: Sized + Send + 'static {
         Decision::default()
     }
 
-    /// Decides a request. The token comes back with its reply in this or a later decision, exactly
-    /// once.
+    /// Handles a request. Its reply is returned with `token` exactly once, in this or a later
+    /// decision.
     fn handle(&mut self, request: Self::Request, token: Token, now_ms: i64) -> DecisionOf<Self>;
 
     /// Does all work that is due.
@@ -42,8 +42,8 @@ pub trait Machine: Sized + Send + 'static {
     /// When [`Self::tick`] is next needed, in milliseconds since the epoch.
     fn next_deadline(&self) -> i64;
 
-    /// Whether a request that arrives while the log is being read waits until that is done. Other
-    /// requests get an error that tells the client to try again.
+    /// Whether a request that arrives while the log is loading is deferred until it has loaded.
+    /// Other requests get a retriable error.
     fn waits_for_loading(request: &Self::Request) -> bool {
         let _ = request;
         false
@@ -54,7 +54,8 @@ pub trait Machine: Sized + Send + 'static {
 pub type DecisionOf<M> =
     Decision<<M as Machine>::Record, <M as Machine>::Reply, <M as Machine>::Effect>;
 
-/// Records to append; replies and effects for when these and all earlier records have committed.
+/// Records to append, and the replies and effects to release once these and all earlier records
+/// have committed.
 #[derive(Debug)]
 pub struct Decision<Record, Reply, Effect> {
     pub records: Vec<Record>,
@@ -66,11 +67,11 @@ pub struct Decision<Record, Reply, Effect> {
 /// How a decision's records enter the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AppendAs {
-    /// Together with everything else that is decided at the same time.
+    /// Batched with the records of the other decisions made at the same time.
     #[default]
     Plain,
-    /// As part of a producer's transaction; the guard shows that the transaction is open. The
-    /// records take effect only when the transaction's commit marker comes.
+    /// As part of a producer's transaction; `guard` proves that the transaction is open. The
+    /// records take effect only at the transaction's commit marker.
     Transactional {
         producer_id: i64,
         producer_epoch: i16,
@@ -121,7 +122,7 @@ impl<Record, Reply, Effect> Decision<Record, Reply, Effect> {
         }
     }
 
-    /// Appends another decision that is written in the same way.
+    /// Merges in another decision, which must have the same `append` mode.
     pub fn extend(&mut self, other: Self) {
         self.records.extend(other.records);
         self.replies.extend(other.replies);
@@ -133,7 +134,7 @@ impl<Record, Reply, Effect> Decision<Record, Reply, Effect> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry<Record> {
     Record(Record),
-    /// Part of a transaction that is open until its marker comes.
+    /// A record of a transaction. It is pending until the transaction's marker is read.
     Pending {
         producer_id: i64,
         record: Record,
@@ -147,19 +148,20 @@ pub enum Entry<Record> {
 /// A record in the form in which Kafka writes it.
 pub trait LogRecord: Sized {
     fn encode_key(&self) -> Bytes;
-    /// `None` is a tombstone.
+    /// Encodes the record's value. `None` is a tombstone.
     fn encode_value(&self) -> Option<Bytes>;
-    /// `Ok(None)` means that this version does not know the kind of record. The record is then
-    /// skipped, as in Kafka, so that a log written by a newer coordinator still loads.
+    /// Decodes a record. Returns `Ok(None)` for a type that this version does not know. The record
+    /// is then skipped, as in Kafka, so that a log written by a newer coordinator still loads.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, RecordError>;
-    /// Moves all times in the record, between a coordinator's and the wall clock's; see
-    /// [`super::clock`]. Coordinators that go by the wall clock alone need no such step.
+    /// Shifts all times in the record by `by_ms`, to convert between the coordinator's clock and
+    /// the wall clock; see [`super::clock`]. Coordinators that use only the wall clock need not
+    /// implement it.
     fn shift_times(&mut self, by_ms: i64) {
         let _ = by_ms;
     }
 }
 
-/// A record that is not what its type and version say.
+/// A coordinator record that is malformed, or has an unsupported version.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum RecordError {
     #[error("{what} record does not decode: {source}")]

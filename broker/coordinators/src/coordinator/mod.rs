@@ -7,9 +7,9 @@
 //! ```
 //!
 //! [`coordinators::Coordinators`] has one [`runtime`] task for each partition that this broker
-//! leads. The machine decides on the state that all earlier decisions have left. Its replies and
-//! effects wait until its records have committed. After a failover, and after an append that
-//! failed, the same records rebuild the same state.
+//! leads. The machine decides on the state left by all earlier decisions. Its replies and effects
+//! wait until its records have committed. After a failover or a failed append, replaying the log
+//! rebuilds the same state.
 
 pub mod batch;
 pub mod clock;

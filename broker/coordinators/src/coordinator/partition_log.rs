@@ -21,7 +21,8 @@ const READ_BYTES_MAX: usize = 1024 * 1024;
 /// A partition of an internal topic.
 pub struct PartitionLog {
     partition: PartitionHandle,
-    /// The epoch in which the coordinator was started. It reads and writes in no other.
+    /// The leader epoch in which the coordinator was started. It reads and writes only in this
+    /// epoch.
     leader_epoch: i32,
 }
 

@@ -1,16 +1,16 @@
 //! The task that runs one partition's coordinator: it takes requests, appends batches to the log,
 //! and replies when they have committed.
 //!
-//! Everything that waits in the mailbox is decided together and becomes one append. Appends are
-//! pipelined: the next requests are decided on the state after writes that have not committed yet,
-//! and every reply waits for all writes decided before it. If an append fails, all held replies get
-//! an error and the state is read again from the log. If an append takes too long, its callers get
-//! an error too, although the records may still commit, as in Kafka.
+//! All requests in the mailbox are handled together and become one append. Appends are pipelined:
+//! later requests see the state after uncommitted writes, and every reply waits for all earlier
+//! writes. If an append fails, all held replies get an error and the state is reloaded from the
+//! log. If an append times out, its callers get an error too, although the records may still
+//! commit, as in Kafka.
 //!
-//! If a machine panics, only its own partition suffers: the state is read again from the log. The
-//! request that it was handling fails for good, and clients send all others again. If the machine
-//! panics on the log itself, the partition has no coordinator on this broker. Ending the process
-//! would hand the same request or log to the next broker, which would end as well.
+//! A panic in a machine affects only its own partition, whose state is reloaded from the log. The
+//! request being handled gets a non-retriable error, and clients retry all others. If the machine
+//! panics while replaying the log, the partition has no coordinator on this broker. The process
+//! keeps running, because the same request or log would crash the next broker as well.
 
 use streamgauge_process::backoff::Backoff;
 use streamgauge_process::fatal;
@@ -31,26 +31,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Where a request's answer goes.
+/// The sender for a request's reply.
 pub type Answer<M> = oneshot::Sender<Result<<M as Machine>::Reply, ErrorCode>>;
 /// Carries out an effect of a machine after its commit. It must not block.
 pub type EffectSink<M> = Box<dyn FnMut(<M as Machine>::Effect) + Send>;
 
-/// Maximum number of requests that are decided together; it bounds the batch that they become.
+/// The maximum number of requests handled together, which bounds the size of their append.
 const REQUESTS_PER_APPEND_MAX: usize = 256;
-/// Stands for the offset when a decision has no records: its replies only wait for the appends that
-/// are in flight.
+/// The placeholder offset for a decision without records, whose replies wait only for the appends
+/// in flight.
 const NOTHING_APPENDED: i64 = -1;
-/// Reads without progress before a log counts as unreadable.
+/// How many consecutive reads may make no progress before the log counts as corrupt.
 const STALLED_READS_MAX: u32 = 20;
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
-/// A new leader serves a moment after it is elected, so the first retry comes soon; each later one
-/// waits twice as long.
+/// Backoff for failed reads while loading. It starts short, because a new leader begins to serve
+/// soon after its election.
 const RELOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
-/// A machine may panic on the same state again.
+/// The delay before restarting after a panic, since the machine may panic on the same state again.
 const PANIC_BACKOFF: Duration = Duration::from_secs(1);
-/// Retry interval for loading a corrupt log. A replica is replaced only if a read finds the damage
-/// while the other replicas can go on without it.
+/// Retry interval for loading a corrupt log. Retries are needed because the replica is replaced
+/// only if a read finds the corruption while the other replicas can continue without it.
 const CORRUPT_RELOAD_MS: i64 = 10_000;
 const TIMER_SLEEP_MS_MAX: i64 = 60_000;
 
@@ -60,13 +60,13 @@ pub struct RuntimeSettings {
     /// Maximum size of a batch that is appended. Only a single larger record may exceed it. Keep it
     /// well below the topic's `max.message.bytes`.
     pub append_bytes_max: usize,
-    /// How long a reply waits for its records to commit before the client is told to try again.
+    /// How long a reply waits for its records to commit before the client gets a retriable error.
     pub commit_timeout_ms: i64,
-    /// Requests that may wait for one partition before clients are told to back off.
+    /// The capacity of each partition's mailbox. When it is full, further requests wait for room.
     pub mailbox_requests_max: usize,
 }
 
-/// A request and where its answer goes.
+/// A request, and the sender for its reply.
 pub struct Envelope<M: Machine> {
     pub request: M::Request,
     pub answer: Answer<M>,
@@ -84,7 +84,7 @@ struct Commit<M: Machine> {
     held: Held<M>,
 }
 
-/// The callers whose replies wait for one append, and how long they wait at most.
+/// The callers whose replies wait for one append, and the deadline for its commit.
 struct HeldReplies {
     sequence: u64,
     deadline_ms: i64,
@@ -101,11 +101,12 @@ enum Phase<M> {
     Corrupt {
         reload_at_ms: i64,
     },
-    /// The log belongs to another leader, or makes the machine panic.
+    /// The coordinator has stopped: another broker leads the log, or replaying it panics.
     Deposed,
 }
 
-/// Runs until the mailbox is closed. Callers that still wait then get NOT_COORDINATOR.
+/// Runs one partition's coordinator until its mailbox is closed. Callers that are still waiting
+/// then get NOT_COORDINATOR.
 pub async fn run<M: Machine>(
     log: Arc<dyn CoordinatorLog>,
     machine: M::Settings,
@@ -150,12 +151,12 @@ struct PartitionTask<M: Machine> {
     phase: Phase<M>,
     waiting: HashMap<Token, Answer<M>>,
     next_token: Token,
-    /// The request that the machine is deciding about. It is to blame if the machine panics.
+    /// The request that the machine is handling. If the machine panics, this is taken as the cause.
     handling: Option<Token>,
     in_flight: FuturesOrdered<BoxFuture<'static, Commit<M>>>,
-    /// Requests that arrived while the log was being read, and wait until it has been.
+    /// Requests that arrived while the log was loading, and are handled once it has loaded.
     deferred: Vec<Envelope<M>>,
-    /// Number of appends so far; each append is named by it.
+    /// The number of appends so far, which also provides each append's sequence number.
     appends: u64,
     held: VecDeque<HeldReplies>,
 }
@@ -186,11 +187,11 @@ impl<M: Machine> PartitionTask<M> {
         logging::error!(reason, "a {} has panicked", M::NAME);
         let culprit = self.handling.take();
         if let Some(answer) = culprit.and_then(|token| self.waiting.remove(&token)) {
-            // Sent again, the request would cause the next panic.
+            // Use a non-retriable error, since a retry of the request would panic again.
             let _ = answer.send(Err(ErrorCode::UnknownServerError));
         }
         let (phase, error_of_others) = match self.phase {
-            // The log would cause the same panic again.
+            // The panic came from replaying the log, so do not reload it: it would panic again.
             Phase::Loading(_) | Phase::Corrupt { .. } | Phase::Deposed => {
                 (Phase::Deposed, ErrorCode::NotCoordinator)
             }
@@ -256,7 +257,7 @@ impl<M: Machine> PartitionTask<M> {
                         self.deferred.push(envelope);
                         continue;
                     }
-                    // The caller may be gone; then nobody misses the answer.
+                    // Ignore a failed send, which only means that the caller is gone.
                     let _ = envelope
                         .answer
                         .send(Err(ErrorCode::CoordinatorLoadInProgress));
@@ -276,7 +277,8 @@ impl<M: Machine> PartitionTask<M> {
                 combined.extend(decision);
                 continue;
             }
-            // Such a decision has a batch of its own, at its place in the order of decisions.
+            // A transactional or marker decision needs its own batch. Flush earlier ones to keep
+            // the order.
             self.carry_out(std::mem::take(&mut combined), now_ms);
             self.carry_out(decision, now_ms);
         }
@@ -407,7 +409,8 @@ impl<M: Machine> PartitionTask<M> {
         }
         match commit.result {
             Ok(_) if matches!(self.phase, Phase::Active(_)) => self.release(commit.held),
-            // The decision was made on a state that is lost. Its callers have been told.
+            // An earlier append failed, so this decision's state was discarded. Its callers already
+            // got an error.
             Ok(_) => {}
             Err(error) => {
                 logging::warn!(
@@ -461,8 +464,8 @@ impl<M: Machine> PartitionTask<M> {
     }
 }
 
-/// The error for the client when the log has refused an append
-/// (`CoordinatorOperationExceptionHelper`).
+/// Maps a failed append to the client's error, as Kafka's `CoordinatorOperationExceptionHelper`
+/// does.
 fn coordinator_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
@@ -476,10 +479,10 @@ fn coordinator_error(error: ErrorCode) -> ErrorCode {
     }
 }
 
-/// The error for callers that wait for other appends than the one that was refused.
+/// The error for callers that wait for appends other than the failed one.
 fn error_of_others(error: ErrorCode) -> ErrorCode {
     match is_producers(error) {
-        // Nothing is wrong with their requests, but they were decided on a state that is lost.
+        // Make them retry: their requests are valid, but were handled on a state that is discarded.
         true => ErrorCode::CoordinatorLoadInProgress,
         false => coordinator_error(error),
     }
@@ -495,8 +498,8 @@ fn is_producers(error: ErrorCode) -> bool {
     )
 }
 
-/// Replays the committed log. Reads that fail are repeated, unless the error says that the log is
-/// unreadable or no longer ours.
+/// Builds a machine by replaying the committed log. Failed reads are retried, unless the log is
+/// corrupt or this broker no longer leads it.
 async fn load<M: Machine>(
     log: Arc<dyn CoordinatorLog>,
     settings: M::Settings,
@@ -524,7 +527,8 @@ async fn load<M: Machine>(
         let now_ms = clock.now_ms();
         let wall_ahead_ms = match streamgauge_process::clock::may_expire() {
             true => clock.wall_ahead_ms(),
-            // This clock cannot tell the age of the records, so the newest count as written now.
+            // The wall clock cannot be trusted for the records' age, so treat the newest as just
+            // written.
             false => {
                 let batches = BatchIter::new(piece.batches.clone()).map_while(Result::ok);
                 let newest_ms = batches.map(|(header, _)| header.max_timestamp).max();
@@ -549,7 +553,7 @@ async fn load<M: Machine>(
             backoff.reset();
             continue;
         }
-        // Ending here would forget records that have been committed, so read again.
+        // The read made no progress. Retry, since stopping here would omit committed records.
         stalled_reads += 1;
         if stalled_reads > STALLED_READS_MAX {
             logging::error!(

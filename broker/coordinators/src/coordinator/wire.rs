@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use streamgauge_protocol::varint;
 
-/// Why bytes do not decode.
+/// An error in decoding wire primitives.
 #[derive(Debug, thiserror::Error, PartialEq, Eq, Clone, Copy)]
 pub enum WireError {
     #[error("ends early")]
@@ -66,7 +66,8 @@ impl<'a> Reader<'a> {
         varint::take32(&mut self.rest).ok_or(error)
     }
 
-    /// An array's element count; every element takes at least a byte.
+    /// Reads an array's length. Fails if it exceeds the remaining bytes, as each element takes one
+    /// or more.
     pub fn count(&mut self) -> Result<usize, WireError> {
         let count = usize::try_from(self.int32()?).map_err(|_| WireError::Length)?;
         if count <= self.rest.len() {

@@ -3,7 +3,7 @@
 
 use super::consumer::{Assignor, Timeouts};
 
-/// Names are Kafka's, with the unit last.
+/// The group coordinator's settings. Field names follow Kafka's, with the unit last.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
     /// `group.min.session.timeout.ms`
@@ -26,14 +26,15 @@ pub struct GroupConfig {
     /// `offsets.retention.check.interval.ms`
     pub offsets_retention_check_interval_ms: i64,
     /// `offsets.commit.timeout.ms`: how long a reply waits for its records to commit before the
-    /// client is told to try again.
+    /// client gets a retriable error.
     pub commit_timeout_ms: i64,
     /// `offsets.topic.num.partitions`; must never change while the topic lives.
     pub offsets_topic_partitions: i32,
     /// Maximum size of a batch that the coordinator appends. Only a single larger record may exceed
     /// it. Keep it well below the offsets topic's `max.message.bytes`.
     pub append_bytes_max: usize,
-    /// Requests that may wait for one offsets partition before clients are told to back off.
+    /// The mailbox capacity of each offsets partition. When it is full, further requests wait for
+    /// room.
     pub mailbox_requests_max: usize,
     pub consumer: ConsumerConfig,
 }
@@ -51,7 +52,7 @@ pub struct ConsumerConfig {
     pub migration: Migration,
     /// `group.consumer.regex.refresh.interval.ms`
     pub pattern_refresh_ms: i64,
-    /// The most memory for what one member subscribes to.
+    /// The maximum memory for one member's subscription.
     pub subscription_bytes_max: usize,
 }
 

@@ -1,10 +1,10 @@
-//! All groups of one offsets partition. Each request is decided on the state that all earlier
-//! decisions have left. The result is a [`Decision`]: records to append, and replies to give once
-//! these and all earlier records have committed.
+//! The coordinator for the groups of one offsets partition. Each request sees the effects of all
+//! earlier ones. Its result is a [`Decision`]: records to append, and replies to send once these
+//! and all earlier records have committed.
 //!
-//! Committed offsets change, and groups are removed, only by [`PartitionCoordinator::replay`], both
-//! in normal operation and after a failover. The sessions and rebalances of a classic group are in
-//! memory only; whatever must outlive the broker is in the record that each generation writes.
+//! Only [`PartitionCoordinator::replay`] changes committed offsets and removes groups, both in
+//! normal operation and after a failover. A classic group's sessions and rebalances exist only in
+//! memory. Its durable state is in the record that is written for each generation.
 
 use super::classic::GroupState;
 use super::classic::{
@@ -43,7 +43,7 @@ use uuid::Uuid;
 #[derive(Clone, Debug, Default)]
 pub struct RequestInfo {
     pub client_id: String,
-    /// In Kafka's notation: `/127.0.0.1`.
+    /// The client's address in Kafka's notation, such as `/127.0.0.1`.
     pub client_host: String,
     pub api_version: i16,
 }
@@ -64,7 +64,7 @@ pub enum Request {
         request: OffsetCommitRequest,
         api_version: i16,
     },
-    /// The topics exist and have these ids. The transaction has been verified.
+    /// A TxnOffsetCommit whose transaction is verified, and whose topics exist with these ids.
     CommitInTransaction {
         request: TxnOffsetCommitRequest,
         topic_ids: HashMap<String, Uuid>,
@@ -79,31 +79,30 @@ pub enum Request {
     DeleteOffsets(OffsetDeleteRequest),
     Describe(GroupId),
     List,
-    /// Asks how these groups do.
+    /// Requests a monitoring report for each of these group ids.
     Report(Vec<String>),
     Delete(GroupId),
     TopicsDeleted(Vec<DeletedTopic>),
     ConsumerHeartbeat(String, Box<Heartbeat>),
     DescribeConsumerGroup(String),
-    /// A request for which a consumer group needs to know the current topics.
+    /// Wraps a request with the current topic catalog, which consumer groups need to handle it.
     WithCatalog(Arc<Catalog>, Box<Request>),
 }
 
-/// A topic that was deleted. Another topic may have its name by now, so the id tells which offsets
-/// to remove.
+/// A deleted topic. Its name may already have been reused, so the id selects the offsets to remove.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeletedTopic {
     pub name: String,
     pub id: Uuid,
 }
 
-/// A group as monitoring needs it.
+/// A group's state, size and committed offsets, for monitoring.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupReport {
     pub group_id: String,
     pub state: GroupState,
     pub members: usize,
-    /// By topic and partition, in their order.
+    /// The committed offsets, sorted by topic name and partition.
     pub offsets: Vec<(String, Vec<ReportedOffset>)>,
 }
 
@@ -112,11 +111,11 @@ pub struct GroupReport {
 pub struct ReportedOffset {
     pub partition: i32,
     pub offset: i64,
-    /// Nil if the offset was committed without one.
+    /// Nil if the offset was committed without a topic id.
     pub topic_id: Uuid,
 }
 
-/// The answer to a [`Request`] of the same kind.
+/// The response to a [`Request`] of the same kind.
 #[derive(Debug)]
 pub enum Reply {
     Join(JoinReply),
@@ -144,9 +143,9 @@ pub type Decision = machine::Decision<CoordinatorRecord, Reply, Infallible>;
 pub struct PartitionCoordinator {
     pub(super) config: GroupConfig,
     pub(super) groups: HashMap<String, ClassicGroup>,
-    /// No id is in both maps, except while the log is loaded.
+    /// Consumer protocol groups. An id is in both this map and `groups` only during loading.
     pub(super) consumer_groups: HashMap<String, ConsumerGroup>,
-    /// The newest that a request has brought.
+    /// The newest topic catalog that a request has supplied.
     pub(super) catalog: Arc<Catalog>,
     pub(super) offsets: OffsetStore,
     pub(super) pending: PendingOffsets,
@@ -303,7 +302,8 @@ impl Machine for PartitionCoordinator {
         }
     }
 
-    /// A deletion of topics waits, since all offsets of the topics are known only after loading.
+    /// Only `TopicsDeleted` waits for the log to load, because it must find all offsets of the
+    /// deleted topics.
     fn waits_for_loading(request: &Request) -> bool {
         matches!(request, Request::TopicsDeleted(_))
     }
@@ -343,8 +343,8 @@ impl PartitionCoordinator {
         }
     }
 
-    /// Applies a decision's records to the state. The records of living groups are left out, since
-    /// the groups themselves have already changed.
+    /// Applies a decision's records to the state. Skips group metadata records other than
+    /// tombstones, because those groups have already changed in memory.
     pub(super) fn apply(&mut self, records: &[CoordinatorRecord], now_ms: i64) {
         for record in records {
             if !matches!(
@@ -356,8 +356,7 @@ impl PartitionCoordinator {
         }
     }
 
-    /// Creates the group of a committed offset if there is none yet: an empty group without a
-    /// protocol.
+    /// Creates an empty group without a protocol to own committed offsets, unless the group exists.
     pub(super) fn create_simple_group(&mut self, group_id: &str, now_ms: i64) {
         if !self.groups.contains_key(group_id) && !self.consumer_groups.contains_key(group_id) {
             self.create_group(group_id, now_ms);
@@ -463,7 +462,7 @@ impl PartitionCoordinator {
         if !self.groups.contains_key(&group_id) && !member_id.is_empty() {
             return fail(ErrorCode::UnknownMemberId);
         }
-        // An empty group changes its kind, and keeps its offsets.
+        // Replace an empty consumer group with a classic one. Its offsets are kept.
         decision.records = self.delete_consumer_group(&group_id, now_ms);
         let is_new = !self.groups.contains_key(&group_id);
         if is_new {
@@ -478,7 +477,7 @@ impl PartitionCoordinator {
                 .get(&group_id)
                 .is_some_and(ClassicGroup::is_unused);
             if unused {
-                // The group's very first join was refused, so the group goes, too.
+                // The join that created the group was refused, so remove the group again.
                 self.drop_group(&group_id);
             }
         }
@@ -686,7 +685,7 @@ impl PartitionCoordinator {
     }
 }
 
-/// Owned text for a response.
+/// Copies a string into a `StrBytes` for a response.
 pub fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }
@@ -696,7 +695,7 @@ fn join_request(
     request: JoinGroupRequest,
     new_member_suffix: String,
 ) -> JoinRequest {
-    // JoinGroup 0 has only a session timeout.
+    // JoinGroup version 0 has no rebalance timeout, so use the session timeout.
     let knows_rebalance_timeout = info.api_version >= 1 && request.rebalance_timeout_ms >= 0;
     let rebalance_timeout_ms = if knows_rebalance_timeout {
         request.rebalance_timeout_ms

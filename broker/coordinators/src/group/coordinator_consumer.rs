@@ -1,8 +1,9 @@
-//! The part of [`PartitionCoordinator`] that holds groups of the consumer protocol, and changes a
-//! group's kind.
+//! The part of [`PartitionCoordinator`] that manages groups of the consumer protocol, and converts
+//! groups between the classic and consumer protocols.
 //!
-//! While a group is converted, the log has records of both kinds for it. The classic group counts
-//! for as long as it has members. So one record switches the kind: its tombstone, or its value.
+//! During a conversion, the log has records of both kinds for a group. The classic group takes
+//! precedence as long as it has members. So a single record switches the kind: the classic group's
+//! tombstone in an upgrade, or its metadata in a downgrade.
 
 use streamgauge_protocol::error::ErrorCode;
 
@@ -43,7 +44,7 @@ impl PartitionCoordinator {
         self.consumer_groups.insert(group_id.to_owned(), group);
     }
 
-    /// Offsets that remain belong to a group without a protocol.
+    /// Removes a consumer group from memory. If it has offsets, a simple group takes them over.
     fn take_consumer_group(&mut self, group_id: &str, now_ms: i64) -> Option<ConsumerGroup> {
         let group = self.consumer_groups.remove(group_id)?;
         self.timers
@@ -71,7 +72,8 @@ impl PartitionCoordinator {
         Some(result)
     }
 
-    /// Lets a consumer group decide, if it exists. It may be a classic group afterwards.
+    /// Runs `decide` on a consumer group, if it exists, and adds the records to `decision`. Then
+    /// downgrades the group to a classic one if that has become possible.
     pub(super) fn with_consumer_group<T>(
         &mut self,
         group_id: &str,
@@ -103,7 +105,7 @@ impl PartitionCoordinator {
             decision
                 .records
                 .extend([record].into_iter().chain(tombstones));
-            // The members' own assignor distributes the partitions of the one that has left.
+            // Rebalance, so that the clients' assignor reassigns the departed member's partitions.
             self.with_group(group_id, decision, |group, effects| {
                 group.prepare_rebalance(now_ms, effects)
             });
@@ -124,8 +126,8 @@ impl PartitionCoordinator {
         records_of(group_id, group.take_records()).collect()
     }
 
-    /// Removes what an interrupted conversion has left of a consumer group, and restarts the
-    /// rebalance that follows a downgrade.
+    /// Deletes consumer groups left over from an interrupted conversion, and restarts the rebalance
+    /// that follows a downgrade.
     pub(super) fn finish_conversions(&mut self, now_ms: i64) -> Decision {
         let both = self
             .consumer_groups
@@ -137,11 +139,11 @@ impl PartitionCoordinator {
                 .records
                 .extend(self.delete_consumer_group(&group_id, now_ms));
         }
-        // Compaction may have left only the tombstones of both kinds.
+        // Recreate groups that have offsets: compaction may have left only their tombstones.
         for group_id in Vec::from_iter(self.offsets.group_ids().cloned()) {
             self.create_simple_group(&group_id, now_ms);
         }
-        // The two kinds of a group may have shared an entry.
+        // Rebuild the timers: a classic and a consumer group with one id may have shared an entry.
         let classic = self
             .groups
             .iter()
@@ -183,7 +185,7 @@ impl PartitionCoordinator {
         decision
     }
 
-    /// Creates the consumer group if it accepts the heartbeat, in the place of any classic one.
+    /// Creates a consumer group if the heartbeat is accepted, replacing any classic group.
     fn first_heartbeat(
         &mut self,
         group_id: &str,
@@ -226,8 +228,7 @@ impl PartitionCoordinator {
         Ok(reply)
     }
 
-    /// Removes the old offsets of topics without subscribers, and then groups that have nothing
-    /// left.
+    /// Removes expired offsets of unsubscribed topics, then groups without members or offsets.
     pub(super) fn expire_consumer_offsets(&mut self, now_ms: i64) -> Vec<CoordinatorRecord> {
         let mut records = Vec::new();
         for group_id in Vec::from_iter(self.consumer_groups.keys().cloned()) {

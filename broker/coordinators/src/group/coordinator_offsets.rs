@@ -30,14 +30,14 @@ use streamgauge_protocol::messages::{
 use streamgauge_storage::producer_state::VerificationGuard;
 use uuid::Uuid;
 
-/// Maximum size of the records of one commit, which are one batch. The value is the default of
-/// `max.message.bytes`, which is the bound in Kafka.
+/// The maximum size of one commit's records, which form one batch. It equals the default of
+/// `max.message.bytes`, which limits commits in Kafka.
 const COMMIT_BYTES_MAX: usize = 1024 * 1024;
 /// Upper bound for the size of a record without its strings.
 const COMMIT_OVERHEAD_BYTES: usize = 80;
 
-/// Refuses a commit that is too large before any of its records is made. Every record holds the
-/// group's name, so a small request can ask for very large records.
+/// Rejects an oversized commit before building its records. Every record contains the group id, so
+/// a small request can produce a very large batch.
 fn check_size<'a>(
     group_id: &str,
     offsets: impl Iterator<Item = (&'a str, Option<&'a str>)>,
@@ -97,8 +97,8 @@ impl PartitionCoordinator {
                 partitions,
             ))
         });
-        // If there is no such group, generation -1 comes from a consumer that manages its
-        // partitions itself, or from an admin client.
+        // The result if the group does not exist. Generation -1 is accepted: it comes from a
+        // consumer with manually assigned partitions, or from an admin client.
         let unknown = match generation {
             ..0 => Ok(()),
             // KIP-848 introduced this error; older clients do not expect it.
@@ -152,9 +152,9 @@ impl PartitionCoordinator {
         decision
     }
 
-    /// Commits offsets within a transaction: their records are appended as part of it
-    /// (`OffsetMetadataManager.commitTransactionalOffset`), and the offsets take effect when its
-    /// commit marker comes.
+    /// Commits offsets within a transaction, like Kafka's
+    /// `OffsetMetadataManager.commitTransactionalOffset`. The records are appended as part of the
+    /// transaction, and take effect at its commit marker.
     pub(super) fn commit_in_transaction(
         &mut self,
         request: &TxnOffsetCommitRequest,
@@ -295,12 +295,12 @@ impl PartitionCoordinator {
         }
     }
 
-    /// Offsets of a deleted topic are not shown for a new topic of the same name. If a client asks
-    /// for the offsets of all topics, the response has a topic's name once for every topic id under
-    /// which offsets were committed. The caller knows which id is the current one, and chooses.
+    /// Handles OffsetFetch. Offsets of a deleted topic are not returned for a new topic of the same
+    /// name. If the client requests all topics, the response lists a topic name once per topic id
+    /// with committed offsets, and the caller selects the current id.
     ///
-    /// A client that asks for stable offsets is told to wait if an open transaction has an offset
-    /// of the partition (KIP-447).
+    /// With `require_stable`, a partition that has an offset in an open transaction returns
+    /// `UnstableOffsetCommit`, so that the client retries (KIP-447).
     pub(super) fn fetch_offsets(
         &self,
         request: &OffsetFetchRequestGroup,
@@ -418,7 +418,7 @@ impl PartitionCoordinator {
         }
     }
 
-    /// Removes the offsets of topics that are gone.
+    /// Removes the committed and pending offsets of deleted topics.
     pub fn forget_topics(&mut self, topics: &BTreeSet<DeletedTopic>, now_ms: i64) -> Decision {
         let mut decision = Decision::default();
         if topics.is_empty() {

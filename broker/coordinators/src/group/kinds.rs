@@ -1,6 +1,6 @@
-//! The state machine of one offsets partition: its classic and consumer groups, which can turn into
-//! each other, beside its share groups. As in Kafka, an id belongs to one of the two sides until
-//! its group is deleted or expires.
+//! The state machine of one offsets partition. It combines classic and consumer groups, which can
+//! be converted into each other, with share groups. As in Kafka, an id cannot switch between a
+//! share group and the other kinds until its group is deleted or expires.
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use super::share::records::ShareRecord;
 use super::topics::Catalog;
 use crate::coordinator::machine::{self, Entry, LogRecord, Machine, RecordError, Token};
 
-// In these three, a box would cost each offset commit an allocation.
+// These three enums are not boxed, to save an allocation per offset commit.
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug)]
 pub enum AnyRequest {
     Consumer(Request),
-    /// With the group id, and the current topics.
+    /// A share group request, with the group id and the current topic catalog.
     Share(String, Option<Arc<Catalog>>, ShareRequest),
 }
 
@@ -29,7 +29,7 @@ pub enum AnyRequest {
 #[derive(Debug)]
 pub enum AnyReply {
     Consumer(Reply),
-    /// Also answers a consumer's request that names a share group.
+    /// Also the reply to an `AnyRequest::Consumer` that names a share group.
     Share(Result<ShareReply, Refusal>),
 }
 
@@ -126,7 +126,8 @@ impl Machine for AllGroups {
 }
 
 impl AllGroups {
-    /// A share group wins over what compaction may have left of an earlier group with its id.
+    /// Whether `id` is a classic or consumer group. A share group takes precedence over what
+    /// compaction may have left of an earlier group with the same id.
     fn is_consumer(&self, id: &str) -> bool {
         let consumer = &self.consumer;
         !self.share.contains(id)
@@ -157,8 +158,8 @@ impl AllGroups {
         }
     }
 
-    /// Refuses the requests that would create a group under the id of a share group. To all others,
-    /// Kafka answers as if there were no group.
+    /// Returns an error reply if the request would create a group under the id of a share group. As
+    /// in Kafka, other requests are handled as if the group did not exist.
     fn refusal(&self, request: &Request) -> Option<AnyReply> {
         let (id, error) = match request {
             Request::WithCatalog(_, request) => return self.refusal(request),
@@ -180,7 +181,7 @@ impl AllGroups {
         }
         let refusal = Refusal(error, format!("Group {id} is not a consumer group."));
         Some(match request {
-            // Only this response has a message.
+            // Only ConsumerGroupHeartbeat has an error message in its response.
             Request::ConsumerHeartbeat(..) => {
                 AnyReply::Consumer(Reply::ConsumerHeartbeat(Err(refusal)))
             }
@@ -190,12 +191,12 @@ impl AllGroups {
 }
 
 impl AnyReply {
-    /// The answer to an [`AnyRequest::Consumer`].
+    /// Converts this into the reply to an [`AnyRequest::Consumer`].
     pub fn for_consumer(self) -> Result<Reply, ErrorCode> {
         match self {
             Self::Consumer(reply) => Ok(reply),
             Self::Share(Err(Refusal(error, _))) => Err(error),
-            // Of these requests, a share group accepts only its deletion.
+            // `Delete` is the only consumer request that a share group accepts.
             Self::Share(Ok(_)) => Ok(Reply::Delete(Ok(()))),
         }
     }

@@ -1,6 +1,5 @@
-//! A member of a classic group (Kafka's `ClassicGroupMember`). What members say to each other
-//! through the group (protocol metadata, assignments) is opaque here, except for the topics of a
-//! consumer's subscription.
+//! A member of a classic group (Kafka's `ClassicGroupMember`). The coordinator treats protocol
+//! metadata and assignments as opaque bytes, except for the topics of a consumer's subscription.
 
 use super::classic::Token;
 use super::records::MemberMetadata;
@@ -25,16 +24,15 @@ pub struct JoinRequest {
     pub rebalance_timeout_ms: i32,
     pub protocol_type: String,
     pub protocols: Vec<Protocol>,
-    /// JoinGroup 4 and later: a new dynamic member must come back with the id it is given
-    /// (KIP-394).
+    /// From JoinGroup 4, a new dynamic member must rejoin with its assigned id (KIP-394).
     pub requires_known_member_id: bool,
-    /// JoinGroup 9 and later (KIP-814).
+    /// From JoinGroup 9, the leader can be told to skip computing the assignment (KIP-814).
     pub supports_skip_assignment: bool,
     /// Random text that makes a new member's id unique.
     pub new_member_suffix: String,
 }
 
-/// A member, with the tokens of its requests that still wait for an answer.
+/// A group member, with the tokens of its pending JoinGroup and SyncGroup requests.
 #[derive(Clone, Debug)]
 pub struct Member {
     pub member_id: String,
@@ -45,7 +43,7 @@ pub struct Member {
     pub rebalance_timeout_ms: i32,
     pub protocols: Vec<Protocol>,
     pub assignment: Bytes,
-    /// Has not completed a join yet.
+    /// True until the member completes its first join.
     pub is_new: bool,
     pub awaiting_join: Option<Token>,
     pub awaiting_sync: Option<Token>,
@@ -53,7 +51,7 @@ pub struct Member {
 }
 
 impl JoinRequest {
-    /// The memory that a group takes for the member of this request.
+    /// The estimated memory that the group would use for the joining member.
     pub fn held_bytes(&self) -> usize {
         let instance = self.group_instance_id.as_deref().unwrap_or_default();
         let texts = [
@@ -85,7 +83,7 @@ impl Member {
         }
     }
 
-    /// Restores a member from the log, where only the chosen one of its protocols was stored.
+    /// Restores a member from the log, which stores only the group's selected protocol.
     pub fn from_metadata(stored: &MemberMetadata, protocol: Option<&str>) -> Self {
         let name = protocol.unwrap_or_default().to_owned();
         Self {
@@ -107,7 +105,7 @@ impl Member {
         }
     }
 
-    /// The member as it is stored.
+    /// Converts the member to its stored form, with the metadata for `protocol`.
     pub fn to_metadata(&self, protocol: Option<&str>) -> MemberMetadata {
         MemberMetadata {
             member_id: self.member_id.clone(),
@@ -138,7 +136,7 @@ impl Member {
         self.awaiting_join.is_some()
     }
 
-    /// The memory that the group takes for the member, without its assignment.
+    /// The member's estimated memory use, excluding its assignment.
     pub fn held_bytes(&self) -> usize {
         let instance = self.group_instance_id.as_deref().unwrap_or_default();
         let texts = [

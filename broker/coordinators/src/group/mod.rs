@@ -1,11 +1,11 @@
 //! Consumer groups: a state machine over `__consumer_offsets`.
 //!
-//! [`service`] is the way in. A request goes to the [runtime](crate::coordinator::runtime) task of
-//! its group's offsets partition. The [`coordinator`] there decides which records to append and
-//! which replies to give. The replies wait until the records have committed. After a failover the
-//! same records rebuild the same state.
+//! [`service`] is the entry point. A request goes to the [runtime](crate::coordinator::runtime)
+//! task of its group's offsets partition. The [`coordinator`] there decides which records to append
+//! and which replies to send. The replies wait until the records have committed. After a failover,
+//! replaying the records rebuilds the same state.
 //!
-//! A group speaks the [`classic`] protocol, or the [`consumer`] protocol of KIP-848, or it is a
+//! A group uses the [`classic`] protocol or the [`consumer`] protocol of KIP-848, or it is a
 //! [`share`] group.
 
 pub mod classic;

@@ -57,7 +57,7 @@ impl OffsetStore {
         self.groups.keys()
     }
 
-    /// Tombstones for those offsets of a group that `doomed` selects.
+    /// Returns tombstones for the group's offsets for which `doomed` returns true.
     pub fn tombstones(
         &self,
         group_id: &str,
@@ -103,7 +103,7 @@ fn expiration_base(group: &ClassicGroup, topic: &str, value: &OffsetCommitValue)
         return Some(value.commit_timestamp_ms);
     }
     match group.state() {
-        // Records of version 0 and 1 do not say when the group became empty.
+        // Group records of versions 0 and 1 lack the time at which the group became empty.
         GroupState::Empty if group.state_since_ms() < 0 => Some(value.commit_timestamp_ms),
         // An offset may have been committed after the group's last change.
         GroupState::Empty => Some(group.state_since_ms().max(value.commit_timestamp_ms)),
@@ -114,7 +114,7 @@ fn expiration_base(group: &ClassicGroup, topic: &str, value: &OffsetCommitValue)
     }
 }
 
-/// Only consumers say in their metadata which topics they read.
+/// Whether the protocol type is `consumer`, the only one whose metadata lists topics.
 fn is_consumer(group: &ClassicGroup) -> bool {
     group.protocol_type() == Some("consumer")
 }

@@ -1,6 +1,6 @@
-//! Offsets that were committed within transactions which are still open (KIP-98, KIP-447). They
-//! take effect only when the transaction's commit marker comes
-//! (`OffsetMetadataManager.OpenTransactions`).
+//! Offsets committed within open transactions (KIP-98, KIP-447), like Kafka's
+//! `OffsetMetadataManager.OpenTransactions`. They take effect only at the transaction's commit
+//! marker.
 
 use super::records::{OffsetCommitKey, OffsetCommitValue};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -11,18 +11,17 @@ type Partition = (String, i32);
 #[derive(Debug, Default)]
 pub struct PendingOffsets {
     by_producer: HashMap<i64, BTreeMap<OffsetCommitKey, Pending>>,
-    /// By group, then by topic and partition: the producers whose open transactions have an offset
-    /// of the partition. Empty entries are removed.
+    /// The ids of the producers with a pending offset, keyed by group and then by topic partition.
+    /// Empty entries are removed.
     open: HashMap<String, BTreeMap<Partition, BTreeSet<i64>>>,
     next_order: u64,
 }
 
 #[derive(Debug)]
 struct Pending {
-    /// Position in the log's order.
+    /// A sequence number that orders pending offsets as their records are ordered in the log.
     order: u64,
-    /// `None` if a later offset of the partition has been committed meanwhile: the newest in the
-    /// log stays.
+    /// `None` if a commit later in the log has superseded this offset.
     value: Option<OffsetCommitValue>,
 }
 
@@ -46,8 +45,7 @@ impl PendingOffsets {
             .insert(producer_id);
     }
 
-    /// Called when an offset was committed outside of transactions: it replaces the pending ones,
-    /// which are older.
+    /// Marks the pending offsets for `key` as superseded by a newer, non-transactional commit.
     pub fn supersede(&mut self, key: &OffsetCommitKey) {
         self.supersede_before(key, u64::MAX);
     }
@@ -71,7 +69,7 @@ impl PendingOffsets {
         producers.into_iter().flatten().copied().collect()
     }
 
-    /// Called when the partition's offset was removed: removes all that is pending for it, too.
+    /// Removes all pending offsets for `key`, when its committed offset is deleted.
     pub fn forget(&mut self, key: &OffsetCommitKey) {
         for producer_id in self.producers(key) {
             self.close(producer_id, key);
@@ -118,14 +116,14 @@ impl PendingOffsets {
         }
     }
 
-    /// Whether an open transaction has an offset of this partition.
+    /// Whether an open transaction has a pending offset for this group and partition.
     pub fn has(&self, group_id: &str, topic: &str, partition: i32) -> bool {
-        // Few groups have pending offsets, so the key is seldom allocated.
+        // The lookup allocates a key only for groups with pending offsets, which are few.
         let open = self.open.get(group_id);
         open.is_some_and(|open| open.contains_key(&(topic.to_owned(), partition)))
     }
 
-    /// Whether an open transaction has an offset of this group.
+    /// Whether an open transaction has a pending offset for this group.
     pub fn has_any(&self, group_id: &str) -> bool {
         self.open.contains_key(group_id)
     }

@@ -65,7 +65,7 @@ pub struct OffsetCommitKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommitValue {
     pub offset: i64,
-    /// -1 when the client did not say.
+    /// -1 if the client did not send a leader epoch.
     pub leader_epoch: i32,
     pub metadata: String,
     pub commit_timestamp_ms: i64,
@@ -76,8 +76,8 @@ pub struct OffsetCommitValue {
 }
 
 impl OffsetCommitValue {
-    /// Whether this may be an offset of the topic with this id. Only if both ids are known and
-    /// differ is it certain that it is not.
+    /// Whether this offset may belong to the topic `topic_id`. False only if both topic ids are
+    /// known and differ.
     pub fn may_be_of(&self, topic_id: Uuid) -> bool {
         self.topic_id.is_nil() || topic_id.is_nil() || self.topic_id == topic_id
     }

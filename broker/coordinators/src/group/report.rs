@@ -1,4 +1,4 @@
-//! How a single group does.
+//! The monitoring report of a single group.
 
 use streamgauge_protocol::error::ErrorCode;
 
@@ -6,7 +6,8 @@ use super::coordinator::{GroupReport, Reply, Request};
 use super::service::{GroupCoordinator, unexpected};
 
 impl GroupCoordinator {
-    /// `None` if there is no such group; NOT_COORDINATOR if another broker has it.
+    /// Returns a group's state, size and offsets, or `None` if it does not exist. Fails with
+    /// `NOT_COORDINATOR` if another broker coordinates it.
     pub async fn report(&self, group_id: &str) -> Result<Option<GroupReport>, ErrorCode> {
         let request = Request::Report(vec![group_id.to_owned()]);
         match self.ask_group(group_id, request).await {

@@ -1,9 +1,9 @@
 //! The group coordinator of a broker: every group API as an async method that takes and returns the
 //! messages of Kafka's protocol.
 //!
-//! A group belongs to one partition of `__consumer_offsets` (Kafka's rule,
-//! [`GroupCoordinator::partition_for`]), and is served by the leader of that partition. The host
-//! says which partitions this broker leads.
+//! A group belongs to one partition of `__consumer_offsets` (by Kafka's rule, see
+//! [`GroupCoordinator::partition_for`]), and is served by that partition's leader. The broker
+//! reports leadership changes by calling `become_leader` and `resign`.
 
 use super::classic::{JoinReply, Joined};
 use super::config::GroupConfig;
@@ -33,17 +33,17 @@ use streamgauge_protocol::messages::{
 use streamgauge_storage::producer_state::VerificationGuard;
 use uuid::Uuid;
 
-/// Maximum number of groups that a coordinator reports on at once, so that its clients need not
-/// wait for long.
+/// The maximum number of groups in one `Report` request, so that reporting does not delay the
+/// coordinator's clients for long.
 const REPORTED_AT_ONCE: usize = 100;
 
-/// All offsets partitions that this broker leads.
+/// The group coordinators of all offsets partitions that this broker leads.
 pub struct GroupCoordinator {
     pub(super) config: GroupConfig,
     pub(super) topics: Arc<dyn TopicLookup>,
     pub(super) coordinators: Coordinators<AllGroups>,
     pub(super) share: OnceLock<Host>,
-    /// With the version of `topics` at which it was last compared with them.
+    /// The cached topic catalog, with the version of `topics` at its last refresh.
     catalog: Mutex<(Option<i64>, Arc<Catalog>)>,
 }
 
@@ -90,8 +90,8 @@ impl GroupCoordinator {
 
     /// Removes the committed offsets of deleted topics on this broker. Call it on every broker.
     pub async fn topics_deleted(&self, topics: Vec<DeletedTopic>) {
-        // A coordinator that is still loading removes them afterwards. If a partition has moved,
-        // its new leader hears of the deletion, too.
+        // A coordinator that is still loading handles the request afterwards. If a partition has
+        // moved, its new leader is notified of the deletion too.
         let asked = self
             .coordinators
             .all()
@@ -100,8 +100,8 @@ impl GroupCoordinator {
         futures_util::future::join_all(asked).await;
     }
 
-    /// Commits offsets within a transaction that has been verified. The request's topics exist and
-    /// have these ids. The errors are those of TxnOffsetCommit 0-5.
+    /// Commits offsets within a verified transaction. The request's topics must exist and have the
+    /// ids in `topic_ids`. Returns the error codes of TxnOffsetCommit 0-5.
     pub async fn commit_in_transaction(
         &self,
         request: TxnOffsetCommitRequest,
@@ -118,7 +118,7 @@ impl GroupCoordinator {
         Ok(response)
     }
 
-    /// The same with the errors of TxnOffsetCommit 6.
+    /// Like `commit_in_transaction`, but returns the error codes of TxnOffsetCommit 6.
     pub async fn commit_by_topic_id(
         &self,
         request: TxnOffsetCommitRequest,
@@ -187,14 +187,14 @@ impl GroupCoordinator {
         Arc::clone(catalog)
     }
 
-    /// JoinGroup 0-9. The answer comes when the generation begins.
+    /// Handles JoinGroup 0-9. Returns when the new generation begins.
     pub async fn join_group(
         &self,
         info: RequestInfo,
         request: JoinGroupRequest,
     ) -> JoinGroupResponse {
         let version = info.api_version;
-        // Copied, since the request's frame must not stay in memory while the group waits.
+        // Copy the ids, so that they do not keep the request's buffer alive during the wait.
         let (group_id, member_id) = (request.group_id.to_string(), request.member_id.to_string());
         let new_member_suffix = uuid::Uuid::new_v4().to_string();
         let reply = match self
@@ -218,7 +218,7 @@ impl GroupCoordinator {
         join_response(reply, version)
     }
 
-    /// SyncGroup 0-5. The answer comes when the leader's assignment has committed.
+    /// Handles SyncGroup 0-5. Returns when the leader's assignment has committed.
     pub async fn sync_group(
         &self,
         info: RequestInfo,
@@ -229,15 +229,15 @@ impl GroupCoordinator {
             let code = ErrorCode::InconsistentGroupProtocol.code();
             return SyncGroupResponse::default().with_error_code(code);
         }
-        // Copied, since the request's frame must not stay in memory while the group waits.
+        // Copy the id, so that it does not keep the request's buffer alive during the wait.
         let group_id = request.group_id.to_string();
         let synced = match self
             .ask_with_catalog(&group_id, Request::Sync(request))
             .await
         {
             Ok(Reply::Sync(synced)) => synced,
-            // The rebalance was lost with the state, and clients do not expect
-            // COORDINATOR_LOAD_IN_PROGRESS here.
+            // Make the client rejoin: the rebalance was lost with the coordinator's state, and
+            // clients do not expect COORDINATOR_LOAD_IN_PROGRESS here.
             Err(ErrorCode::CoordinatorLoadInProgress) => Err(ErrorCode::RebalanceInProgress),
             other => Err(unexpected(other)),
         };
@@ -259,8 +259,7 @@ impl GroupCoordinator {
         {
             Ok(Reply::Heartbeat(Ok(()))) => 0,
             Ok(Reply::Heartbeat(Err(error))) => error.code(),
-            // A coordinator that is loading will keep all members alive, so clients need not join
-            // again.
+            // Report success: loading renews all sessions, so clients need not rejoin.
             Err(ErrorCode::CoordinatorLoadInProgress) => 0,
             other => unexpected(other).code(),
         };
@@ -306,8 +305,8 @@ impl GroupCoordinator {
         response
     }
 
-    /// DescribeGroups 0-6 (KIP-430; KIP-1043: an unknown group is an error from 6 on, and Dead
-    /// before).
+    /// Handles DescribeGroups 0-6 (KIP-430). An unknown group has the state `Dead`, and from
+    /// version 6 is also an error (KIP-1043).
     pub async fn describe_groups(
         &self,
         info: RequestInfo,
@@ -378,8 +377,8 @@ impl GroupCoordinator {
         response
     }
 
-    /// The groups that this broker coordinates. Share groups are missing, and so are groups whose
-    /// partition is being loaded.
+    /// Returns a report for each group that this broker coordinates, except share groups and groups
+    /// whose partition is still loading.
     pub async fn reports(&self) -> Vec<GroupReport> {
         let mut reports = Vec::new();
         for partition in self.coordinators.partitions() {
@@ -431,8 +430,8 @@ impl GroupCoordinator {
     }
 }
 
-/// The operations that are allowed on a group, one bit for each (`AclOperation` codes;
-/// `AclEntry.supportedOperations`): all of them. The caller takes away what its client may not do.
+/// A bit set of all `AclOperation` codes that apply to a group, as in Kafka's
+/// `AclEntry.supportedOperations`. The caller clears those that the client is not authorised for.
 const GROUP_OPERATIONS: i32 = 1 << 3 // READ
     | 1 << 6 // DELETE
     | 1 << 8 // DESCRIBE
@@ -444,7 +443,7 @@ async fn ask(mailbox: Mailbox<AllGroups>, request: Request) -> Result<Reply, Err
     reply.for_consumer()
 }
 
-/// The error of an answer, or UNKNOWN_SERVER_ERROR if the answer is of the wrong kind.
+/// The error in `answer`, or UNKNOWN_SERVER_ERROR if it is a reply of the wrong kind.
 pub(super) fn unexpected(answer: Result<Reply, ErrorCode>) -> ErrorCode {
     answer.err().unwrap_or(ErrorCode::UnknownServerError)
 }

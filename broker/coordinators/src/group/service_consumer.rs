@@ -1,5 +1,6 @@
-//! The APIs of the consumer protocol (KIP-848) on [`GroupCoordinator`]. Requests are validated and
-//! patterns are resolved here, so that neither holds up the other groups of an offsets partition.
+//! The consumer protocol APIs (KIP-848) of [`GroupCoordinator`]. Requests are validated and
+//! patterns resolved here, outside the partition's task, so that this work does not delay other
+//! groups.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,14 +22,14 @@ use super::coordinator::{Reply, Request, RequestInfo, text};
 use super::service::{GroupCoordinator, unexpected};
 use super::topics::{Catalog, by_topic};
 
-/// The longest member id, instance id and rack.
+/// The maximum length of a member id, instance id or rack id.
 pub(super) const ID_BYTES_MAX: usize = 1_024;
 const PATTERN_BYTES_MAX: usize = 8_192;
-/// The most memory of a compiled pattern.
+/// The memory limit for a compiled pattern.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 const OWNED_PARTITIONS_MAX: usize = 100_000;
 
-/// Whether a pattern may match this topic for the client.
+/// Returns whether the client's pattern is allowed to match the topic with this name.
 pub type TopicFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
 impl GroupCoordinator {
@@ -47,7 +48,8 @@ impl GroupCoordinator {
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
         self.validate(&request, info.api_version)?;
         let mut heartbeat = heartbeat_of(&request, info, timeouts);
-        // The member may change its pattern meanwhile, on another connection.
+        // Resend the heartbeat after resolving its pattern. That may be needed again if the member
+        // changes its pattern meanwhile on another connection.
         for _ in 0..3 {
             let asked =
                 Request::ConsumerHeartbeat(request.group_id.to_string(), heartbeat.clone().into());
@@ -163,8 +165,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// One group of ConsumerGroupDescribe. For a classic group, admin clients expect
-    /// GROUP_ID_NOT_FOUND, and then send DescribeGroups.
+    /// Describes one group for ConsumerGroupDescribe. A classic group gets GROUP_ID_NOT_FOUND,
+    /// after which admin clients fall back to DescribeGroups.
     pub async fn describe_consumer_group(&self, group_id: GroupId) -> DescribedGroup {
         let request = Request::DescribeConsumerGroup(group_id.to_string());
         let described = match self.ask_with_catalog(&group_id, request).await {
@@ -214,12 +216,13 @@ fn heartbeat_of(
     }
 }
 
-/// A pattern must match the whole name.
+/// Finds the topics that pass `filter` and whose whole name matches `pattern`.
 fn resolve(pattern: String, catalog: &Catalog, filter: &TopicFilter) -> Result<Resolved, Refusal> {
     let compile = |text: &str| {
         let mut builder = RegexBuilder::new(text);
         builder.size_limit(COMPILED_BYTES_MAX);
-        // In RE2, `\w` is ASCII. Only classes such as `\pL` need Unicode.
+        // Try ASCII mode first, because `\w` is ASCII in RE2. Only classes such as `\pL` need
+        // Unicode.
         let ascii = builder.unicode(false).build();
         ascii
             .or_else(|_| builder.unicode(true).build())
@@ -231,7 +234,7 @@ fn resolve(pattern: String, catalog: &Catalog, filter: &TopicFilter) -> Result<R
             })
     };
     let expanded = without_quotations(&pattern);
-    // Within the anchors, unbalanced parentheses could go unnoticed.
+    // Validate the pattern alone first: the group around it could hide unbalanced parentheses.
     compile(&expanded)?;
     let whole = compile(&format!("^(?:{expanded})$"))?;
     let topics = catalog

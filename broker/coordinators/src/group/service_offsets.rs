@@ -1,9 +1,9 @@
 //! The offset APIs of [`GroupCoordinator`]. Topics are looked up here, by name or (from version 10
 //! on) by id, so that the coordinator of a partition gets both the name and the id.
 //!
-//! Offsets are stored with their topic's id, as in Kafka, but the key is the topic's name. If a
-//! topic was deleted and created again, offsets that are left over from the old topic are not shown
-//! for the new one. Kafka does this for version 10 only; here it holds for every version.
+//! As in Kafka, offsets are keyed by topic name and stored with the topic id. If a topic is deleted
+//! and recreated, offsets left from the old topic are not returned for the new one. Kafka does this
+//! only for version 10; this broker does it for every version.
 
 use super::coordinator::{Reply, Request, RequestInfo, text};
 use super::service::{GroupCoordinator, unexpected};
@@ -29,8 +29,8 @@ use streamgauge_protocol::messages::{
 };
 
 impl GroupCoordinator {
-    /// OffsetCommit 2-10. Unknown topics and partitions fail alone; an error of the group is given
-    /// to every partition.
+    /// Handles OffsetCommit 2-10. Unknown topics and partitions fail individually. A group error is
+    /// returned for every partition.
     pub async fn offset_commit(
         &self,
         info: RequestInfo,
@@ -82,8 +82,8 @@ impl GroupCoordinator {
             {
                 Ok(Reply::CommitOffsets(committed)) => response.topics.extend(committed.topics),
                 other => {
-                    // The coordinator's error tells the client whether to retry or to look for the
-                    // coordinator again, as in Kafka.
+                    // As in Kafka, pass the coordinator's error on, so that the client retries or
+                    // looks up the coordinator again.
                     let error = unexpected(other);
                     response
                         .topics
@@ -158,9 +158,8 @@ impl GroupCoordinator {
         fetched
     }
 
-    /// Keeps the offsets whose topic still has this name, and drops those of an earlier topic of
-    /// the same name. Offsets of a topic that no longer exists are kept only if topics are shown by
-    /// name.
+    /// Drops the offsets of earlier topics whose name has been reused. Offsets of a topic that no
+    /// longer exists are kept only if the response identifies topics by name.
     fn living(
         &self,
         topics: Vec<OffsetFetchResponseTopics>,
@@ -173,7 +172,7 @@ impl GroupCoordinator {
                 None if !by_id => {}
                 _ => continue,
             }
-            // Offsets of one topic that were stored with and without an id follow each other.
+            // Merge a topic's adjacent entries for offsets stored with and without an id.
             match living.last_mut().filter(|last| last.name == topic.name) {
                 Some(last) => last.partitions.extend(topic.partitions),
                 None => living.push(topic),
@@ -213,8 +212,8 @@ impl GroupCoordinator {
             Ok(Reply::DeleteOffsets(response)) if response.error_code != 0 => response,
             Ok(Reply::DeleteOffsets(mut response)) => {
                 for failed in unknown {
-                    // A client looks at one entry for each topic, so the failed partitions are
-                    // added to that entry.
+                    // Clients read only one entry per topic, so add the failed partitions to the
+                    // existing entry.
                     let same = response.topics.iter_mut().find(|t| t.name == failed.name);
                     match same {
                         Some(topic) => topic.partitions.extend(failed.partitions),
@@ -236,7 +235,7 @@ pub async fn fetch_each<F: Future<Output = OffsetFetchResponseGroup>>(
 ) -> OffsetFetchResponse {
     let mut response = OffsetFetchResponse::default();
     if version >= 8 {
-        // A group that is named twice is answered once, like its partitions.
+        // Ignore duplicate group ids, as `fetch_group` ignores duplicate partitions.
         let mut asked = HashSet::new();
         let groups = request.groups.into_iter();
         for group in groups.filter(|group| asked.insert(group.group_id.clone())) {
@@ -307,8 +306,8 @@ fn merge_topics(topics: &mut Vec<OffsetCommitResponseTopic>) {
     *topics = merged;
 }
 
-/// Removes partitions that are named again. Each mention would be answered with the text that was
-/// committed with the offset, so a small request could ask for a huge answer.
+/// Removes duplicate partitions from a request. The response would repeat the offset's metadata for
+/// each duplicate, so a small request could cause a huge response.
 fn name_partitions_once(topics: &mut [OffsetFetchRequestTopics]) {
     let mut named: HashMap<_, HashSet<i32>> = HashMap::new();
     for topic in topics {

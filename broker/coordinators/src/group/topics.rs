@@ -1,10 +1,10 @@
-//! The questions about topics that the group coordinator asks the cluster's metadata.
+//! The group coordinator's view of the topics in the cluster metadata.
 
 use std::collections::HashMap;
 
 use uuid::Uuid;
 
-/// Topics by name and by id.
+/// Looks up topics by name or by id.
 pub trait TopicLookup: Send + Sync + 'static {
     /// The topic's id, `None` if there is no such topic.
     fn topic_id(&self, name: &str) -> Option<Uuid>;
@@ -31,7 +31,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// The next version, with these topics. `None` if this one has just them.
+    /// Returns the next version of the catalog with `topics`, or `None` if they are unchanged.
     pub fn updated(&self, topics: Vec<(String, Uuid, i32)>) -> Option<Catalog> {
         let topics = topics
             .into_iter()
@@ -51,12 +51,12 @@ impl Catalog {
         self.version
     }
 
-    /// The id and the partition count.
+    /// The id and partition count of the topic with this name.
     pub(super) fn topic(&self, name: &str) -> Option<(Uuid, i32)> {
         self.topics.get(name).copied()
     }
 
-    /// The name and the partition count.
+    /// The name and partition count of the topic with this id.
     pub(super) fn by_id(&self, id: Uuid) -> Option<(&str, i32)> {
         let name = self.names.get(&id)?;
         Some((name.as_str(), self.topic(name)?.1))
@@ -76,7 +76,7 @@ impl Catalog {
     }
 }
 
-/// Groups partitions that are sorted by topic.
+/// Groups partitions by topic id. The input must be sorted by topic.
 pub(super) fn by_topic<'p>(
     partitions: impl Iterator<Item = &'p (Uuid, i32)>,
 ) -> Vec<(Uuid, Vec<i32>)> {

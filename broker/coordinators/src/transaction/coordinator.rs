@@ -8,9 +8,9 @@
 //!     └── InitProducerId ── (Empty, Complete*)
 //! ```
 //!
-//! Kafka answers CONCURRENT_TRANSACTIONS while a change is being written. This coordinator decides
-//! the next request on the changed state instead, and answers after the change has committed. While
-//! markers are being written, both answer CONCURRENT_TRANSACTIONS.
+//! Kafka returns CONCURRENT_TRANSACTIONS while a state change is being written. This coordinator
+//! instead handles the next request against the changed state, and responds after the change has
+//! committed. While markers are being written, both return CONCURRENT_TRANSACTIONS.
 
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
@@ -28,10 +28,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Settings of the transaction coordinator, by Kafka's names.
 #[derive(Debug, Clone)]
 pub struct TransactionConfig {
-    /// Numbers each round of writing markers. All coordinators that read the same log share this
-    /// counter. A producer that keeps its epoch has the same id and epoch in all of its
-    /// transactions, so a late message about one transaction's markers could be taken for another's
-    /// without the number.
+    /// A counter that numbers each round of marker writes, shared by all coordinators that read the
+    /// same log. A producer without epoch bumps has the same id and epoch in all its transactions,
+    /// so only this number keeps a late `MarkersWritten` from completing the wrong transaction.
     pub writings: Arc<AtomicU64>,
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`
     pub abort_interval_ms: i64,
@@ -48,8 +47,8 @@ pub struct Producer {
     pub epoch: i16,
 }
 
-/// A request about transactional ids of one partition. If a producer's epochs are exhausted, a new
-/// producer id is needed; [`Reply::NeedsProducerId`] asks for it.
+/// A request to the coordinator of one partition. If it needs a new producer id, as when a
+/// producer's epochs are exhausted, the reply is [`Reply::NeedsProducerId`].
 #[derive(Debug, Clone)]
 pub enum Request {
     Init {
@@ -65,7 +64,7 @@ pub enum Request {
         partitions: Vec<TopicPartition>,
         client_version: i16,
     },
-    /// Asks whether partitions belong to the open transaction.
+    /// Checks whether the partitions belong to the open transaction.
     Verify {
         transactional_id: String,
         producer: Producer,
@@ -78,12 +77,12 @@ pub enum Request {
         client_version: i16,
         new_producer_id: Option<i64>,
     },
-    /// Follows [`Effect::TimeOut`].
+    /// Aborts a timed-out transaction, with the new producer id that [`Effect::TimeOut`] requested.
     TimeOut {
         transactional_id: String,
         new_producer_id: i64,
     },
-    /// Follows [`Effect::WriteMarkers`].
+    /// Reports that the markers of an [`Effect::WriteMarkers`] have all been written.
     MarkersWritten {
         transactional_id: String,
         writing: u64,
@@ -92,23 +91,23 @@ pub enum Request {
     List,
 }
 
-/// The answer to a [`Request`] of the same kind.
+/// The response to a [`Request`] of the same kind.
 #[derive(Debug)]
 pub enum Reply {
-    /// Answers `Init` and `End` with the id and epoch that the producer goes on with. After the end
-    /// of a transaction without epoch bumps it is `None`.
+    /// The reply to `Init` and `End`: the id and epoch that the producer must use next. `None`
+    /// after an `End` without an epoch bump.
     Producer(Result<Option<Producer>, ErrorCode>),
     /// The request must be sent again with a new producer id.
     NeedsProducerId,
     Added(Result<(), ErrorCode>),
-    /// For each partition: why it is not part of the transaction, `None` if it is.
+    /// Each partition with its error, or with `None` if it is part of the transaction.
     Verified(Result<Vec<(TopicPartition, Option<ErrorCode>)>, ErrorCode>),
     Done,
     Described(Option<Transaction>),
     Listed(Vec<Listed>),
 }
 
-/// A transactional id as a list shows it.
+/// One entry of a ListTransactions response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
     pub transactional_id: String,
@@ -128,8 +127,8 @@ pub enum Effect {
         committed: bool,
         transaction_version: i16,
         partitions: Vec<TopicPartition>,
-        /// Number of this round of writing. Earlier rounds for the same transaction no longer
-        /// count.
+        /// The number of this round of marker writes. It supersedes the transaction's earlier
+        /// rounds.
         writing: u64,
     },
     /// A transaction has timed out, and a new producer id is needed to abort it.
@@ -143,7 +142,7 @@ pub type Decision = machine::Decision<TransactionRecord, Reply, Effect>;
 pub struct TransactionMachine {
     config: TransactionConfig,
     transactions: HashMap<String, Transaction>,
-    /// For each ending transaction: the round of writing markers that will complete it.
+    /// The current round of marker writes for each transactional id whose transaction is ending.
     writings: HashMap<String, u64>,
     next_abort_check_ms: i64,
     next_expiration_check_ms: i64,
@@ -280,7 +279,7 @@ impl Machine for TransactionMachine {
                         self.writings.remove(&transactional_id);
                         Decided::to(completed, Reply::Done)
                     }
-                    // A repeated message, or one of an earlier round of writing.
+                    // Ignore a duplicate message, or one from an earlier round of marker writes.
                     None => Decided::answer(Reply::Done),
                 };
                 self.changed(transactional_id, decided, token)
@@ -378,7 +377,8 @@ impl Decided {
 }
 
 impl TransactionMachine {
-    /// Adds the record of the new state to a reply, and the markers if a transaction ends.
+    /// Applies `decided` and builds the decision: the reply, a record of any new state, and the
+    /// marker writes if the transaction is ending.
     fn changed(&mut self, transactional_id: String, decided: Decided, token: Token) -> Decision {
         let mut decision = Decision::reply(token, decided.reply);
         let Some(next) = decided.next else {
@@ -413,7 +413,7 @@ impl TransactionMachine {
         })
     }
 
-    /// `prepareInitProducerIdTransit`
+    /// Handles InitProducerId, like Kafka's `prepareInitProducerIdTransit`.
     fn init(
         &self,
         transactional_id: &str,
@@ -435,18 +435,19 @@ impl TransactionMachine {
             return Decided::refused(ErrorCode::ConcurrentTransactions);
         }
         let is_current = |known: Producer| {
-            // The coordinator does not know the id, or no longer: it accepts any producer for it.
+            // The transactional id is new or has expired, so any producer is accepted.
             current.producer_epoch == NO_PRODUCER_EPOCH
                 || known.id == current.producer_id
-                // The producer still has its old id, because the answer with the new one was lost.
+                // The producer still uses its old id, because the response with the new one was
+                // lost.
                 || (known.id == current.previous_producer_id && is_epoch_exhausted(known.epoch))
         };
         if known.is_some_and(|known| !is_current(known)) {
             return Decided::refused(ErrorCode::ProducerFenced);
         }
         if current.state == State::Ongoing {
-            // Fence the earlier producer and abort its transaction. Nobody gets the epoch that this
-            // takes, because the caller has to ask again.
+            // Fence the earlier producer and abort its transaction. No producer receives the bumped
+            // epoch, because the caller must retry.
             let reply = Reply::Producer(Err(ErrorCode::ConcurrentTransactions));
             return match next_producer_id(current, new_producer_id) {
                 Some(next) => Decided::to(current.fenced(next, now_ms), reply),
@@ -468,7 +469,7 @@ impl TransactionMachine {
         Decided::to(next, Reply::Producer(Ok(Some(producer))))
     }
 
-    /// `handleAddPartitionsToTransaction`
+    /// Handles AddPartitionsToTxn, like Kafka's `handleAddPartitionsToTransaction`.
     fn add_partitions(
         &self,
         transactional_id: &str,
@@ -481,8 +482,7 @@ impl TransactionMachine {
         let Some(current) = self.transactions.get(transactional_id) else {
             return refused(ErrorCode::InvalidProducerIdMapping);
         };
-        // Checked first: the producer may already have the id that takes over when the end is
-        // complete.
+        // Check this before the id: the producer may already be using `next_producer_id`.
         if current.state.is_ending() {
             return refused(ErrorCode::ConcurrentTransactions);
         }
@@ -502,7 +502,8 @@ impl TransactionMachine {
         Decided::to(next, Reply::Added(Ok(())))
     }
 
-    /// `handleVerifyPartitionsInTransaction`
+    /// Checks that partitions belong to the open transaction, like Kafka's
+    /// `handleVerifyPartitionsInTransaction`.
     fn verify(
         &self,
         transactional_id: &str,
@@ -528,8 +529,8 @@ impl TransactionMachine {
         Ok(verified.collect())
     }
 
-    /// `endTransactionWithTV1`: the producer keeps its epoch, so only the state tells whether a
-    /// request is a repeated one.
+    /// Handles EndTxn without an epoch bump, like Kafka's `endTransactionWithTV1`. The producer
+    /// keeps its epoch, so a retry can be recognised only from the transaction's state.
     fn end(
         &self,
         transactional_id: &str,
@@ -564,8 +565,8 @@ impl TransactionMachine {
         }
     }
 
-    /// `endTransaction`: every transaction ends with a new epoch, so a repeated request is known by
-    /// its old epoch.
+    /// Handles EndTxn with an epoch bump, like Kafka's `endTransaction`. Every transaction ends
+    /// with a new epoch, so a retry is recognised by its old epoch.
     fn end_and_bump(
         &self,
         transactional_id: &str,
@@ -578,8 +579,7 @@ impl TransactionMachine {
         let Some(current) = self.transactions.get(transactional_id) else {
             return Decided::refused(ErrorCode::InvalidProducerIdMapping);
         };
-        // Checked first: the producer may already have the id that takes over when the end is
-        // complete.
+        // Check this before the id: the producer may already be using `next_producer_id`.
         if current.state.is_ending() {
             return Decided::refused(ErrorCode::ConcurrentTransactions);
         }
@@ -606,8 +606,8 @@ impl TransactionMachine {
             (State::Empty | State::CompleteCommit | State::CompleteAbort, true) => {
                 return invalid_end(transactional_id, current, committed);
             }
-            // A transaction is open; or the producer aborts without having added a partition, and
-            // gets a new epoch all the same.
+            // Either a transaction is open, or the producer aborts without having added a
+            // partition. Both cases bump the epoch.
             _ => {}
         }
         let Some(next) = next_producer_id(current, new_producer_id) else {
@@ -631,8 +631,8 @@ fn producer_of(transaction: &Transaction) -> Producer {
     }
 }
 
-/// The producer id that takes over when the transaction has ended; [`NO_PRODUCER_ID`] if the old
-/// one goes on. `None` means that a new id is needed first.
+/// The producer id to switch to after the transaction, or [`NO_PRODUCER_ID`] to keep the current
+/// one. `None` if a new id is needed but was not supplied.
 fn next_producer_id(current: &Transaction, new_producer_id: Option<i64>) -> Option<i64> {
     match current.is_epoch_exhausted() {
         true => new_producer_id,

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-/// Wait before the first retry. A new leader is known soon; each later retry waits twice as long.
+/// The backoff for retries. It starts short, because a new leader is usually known soon.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// Maximum number of markers of one transaction that are written at the same time.
 const MARKERS_AT_A_TIME_MAX: usize = 256;
@@ -29,8 +29,7 @@ pub struct Marker {
     pub producer_id: i64,
     /// From transaction version 2 on, this is greater than the epoch of the transaction's batches.
     pub producer_epoch: i16,
-    /// The leader epoch of the coordinator's partition: a deposed coordinator's markers are
-    /// refused.
+    /// The leader epoch of the coordinator's partition, used to fence a deposed coordinator.
     pub coordinator_epoch: i32,
     pub committed: bool,
     /// 0 and 1: the client keeps its epoch; 2: the coordinator raises it with each transaction
@@ -49,7 +48,7 @@ pub trait Surroundings: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<(), ErrorCode>>;
     /// Whether the partition certainly does not exist any more.
     fn is_gone(&self, partition: TopicPartition) -> BoxFuture<'static, bool>;
-    /// A producer id that has not been given to anybody.
+    /// Allocates a producer id that has never been used.
     fn new_producer_id(&self) -> BoxFuture<'static, Result<i64, ErrorCode>>;
 }
 
@@ -85,7 +84,7 @@ impl Endings {
             Effect::TimeOut { transactional_id } => {
                 let id = transactional_id.clone();
                 let task = tokio::spawn(async move {
-                    // After an error, the next check finds the transaction again.
+                    // On an error, give up: the next timeout check finds the transaction again.
                     if let Ok(new_producer_id) = surroundings.new_producer_id().await {
                         let request = Request::TimeOut {
                             transactional_id,
@@ -120,13 +119,13 @@ impl Endings {
                 (id, task)
             }
         };
-        // A handle keeps the memory of its task, so tasks that are over must go.
+        // Drop the handles of finished tasks, since a handle keeps its task's memory allocated.
         if self.running.len() == self.running.capacity() {
             self.running.retain(|_, task| !task.is_finished());
             self.running.reserve(self.running.len());
         }
-        // A coordinator that has read its log again decides the same once more. The earlier task
-        // must not go on: a marker that it writes late would end the producer's next transaction.
+        // A coordinator that reloads its log repeats the same effect. Abort the earlier task,
+        // because a late marker from it would end the producer's next transaction.
         if let Some(before) = self.running.insert(transactional_id, task.abort_handle()) {
             before.abort();
         }
@@ -141,7 +140,8 @@ impl Drop for Endings {
     }
 }
 
-/// Reports that all markers are written, until the coordinator has heard it or no longer exists.
+/// Sends `MarkersWritten` to the coordinator, retrying until it succeeds or the coordinator is
+/// gone.
 async fn tell(
     mailbox: &mpsc::WeakSender<Envelope<TransactionMachine>>,
     transactional_id: String,
@@ -155,7 +155,7 @@ async fn tell(
         };
         match coordinators::ask(mailbox.upgrade(), request).await {
             Ok(_) | Err(ErrorCode::NotCoordinator) => return,
-            // A coordinator that has read its log again has these markers written once more.
+            // Retry. If the coordinator reloads its log meanwhile, it has the markers rewritten.
             Err(error) => logging::debug!(?error, "a coordinator did not hear of markers"),
         }
         tokio::time::sleep(backoff.next_wait()).await;
@@ -205,8 +205,8 @@ async fn write(
                 return false;
             }
             Err(ErrorCode::InvalidProducerEpoch) => {
-                // The partition has seen a later epoch of the producer, so the transaction cannot
-                // be open there.
+                // The partition has a later epoch of this producer, so the transaction is no longer
+                // open there.
                 logging::info!(?partition, ?marker, "the producer has gone on already");
                 return true;
             }

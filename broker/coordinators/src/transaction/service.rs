@@ -15,17 +15,17 @@ use crate::coordinator::log::CoordinatorLog;
 use crate::coordinator::runtime::RuntimeSettings;
 use std::sync::{Arc, OnceLock};
 
-/// Records of transactions are small, unless they have very many partitions.
+/// The size limit of one append. Transaction records are small unless they list many partitions.
 const APPEND_BYTES_MAX: usize = 512 * 1_024;
 const MAILBOX_REQUESTS_MAX: usize = 1_024;
 
-/// All partitions of `__transaction_state` that this broker leads.
+/// The coordinators of all `__transaction_state` partitions that this broker leads.
 pub struct TransactionCoordinator {
     config: TransactionConfig,
     timeout_ms_max: i32,
     clock: Clock,
     coordinators: Coordinators<TransactionMachine>,
-    /// Set by `connect`, when the broker exists.
+    /// Set by `connect` once the broker has been constructed.
     surroundings: OnceLock<Arc<dyn Surroundings>>,
 }
 
@@ -118,8 +118,8 @@ impl TransactionCoordinator {
         producer.ok_or(ErrorCode::UnknownServerError)
     }
 
-    /// Ends a transaction. From [`super::state::EPOCH_BUMP_VERSION`] on, the producer goes on with
-    /// the id and epoch that are returned.
+    /// Ends a transaction. From [`super::state::EPOCH_BUMP_VERSION`], returns the id and epoch that
+    /// the producer must use next.
     pub async fn end(
         &self,
         transactional_id: &str,
@@ -160,7 +160,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Makes partitions part of a producer's transaction, which begins with them if none is open.
+    /// Adds partitions to a producer's transaction, and begins one if none is open.
     pub async fn add_partitions(
         &self,
         transactional_id: &str,
@@ -183,7 +183,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// For each partition: why it is not part of the producer's open transaction, `None` if it is.
+    /// Checks that partitions belong to the producer's open transaction. Returns each partition
+    /// with its error, or with `None` if it belongs.
     pub async fn verify(
         &self,
         transactional_id: &str,
@@ -204,7 +205,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The state of a transactional id, with the wall clock's times.
+    /// The state of a transactional id, with its timestamps converted to wall-clock time.
     pub async fn describe(&self, transactional_id: &str) -> Result<Transaction, ErrorCode> {
         if transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
@@ -220,7 +221,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// All transactional ids whose coordinator is on this broker, with the wall clock's times.
+    /// Lists the transactional ids that this broker coordinates, with wall-clock timestamps.
     pub async fn list(&self) -> Result<Vec<Listed>, ErrorCode> {
         let mut all = Vec::new();
         for mailbox in self.coordinators.all() {

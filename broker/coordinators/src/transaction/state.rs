@@ -3,24 +3,23 @@
 use crate::coordinator::clock::shift;
 use std::collections::BTreeSet;
 
-/// Stand for "no producer id" and "no epoch".
+/// The sentinel values for a missing producer id and a missing epoch.
 pub const NO_PRODUCER_ID: i64 = -1;
 pub const NO_PRODUCER_EPOCH: i16 = -1;
-/// Start of the transaction if none has been begun.
+/// The start timestamp when no transaction has begun.
 pub const NO_TIMESTAMP: i64 = -1;
 
 /// A partition by topic name and index.
 pub type TopicPartition = (String, i32);
 
-/// The state of a transaction; the numbers are those in the log (`TransactionState`). Kafka's
-/// `Dead` and `PrepareEpochFence` exist only for moments in its own code. They never reach the log,
-/// so they are missing here.
+/// The state of a transaction, as stored in the log (Kafka's `TransactionState`). Kafka's `Dead`
+/// and `PrepareEpochFence` are omitted, because they are transient and never reach the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     /// No transaction has been begun since the producer was initialised.
     Empty,
     Ongoing,
-    /// Decided; markers are on their way to the partitions.
+    /// The commit is decided, and its markers are being written to the partitions.
     PrepareCommit,
     PrepareAbort,
     CompleteCommit,
@@ -84,8 +83,8 @@ pub struct Transaction {
     /// current one are exhausted.
     pub next_producer_id: i64,
     pub producer_epoch: i16,
-    /// The epoch that the producer had before its last request, to recognise a repeated request.
-    /// Not in the log, as in Kafka.
+    /// The producer's epoch before the last bump, used to recognise a retried request. As in Kafka,
+    /// it is not stored in the log.
     pub last_producer_epoch: i16,
     pub timeout_ms: i32,
     pub state: State,
@@ -97,7 +96,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Moves the times; see [`crate::coordinator::clock`].
+    /// Adds `by_ms` to the timestamps; see [`crate::coordinator::clock`].
     pub fn shift_times(&mut self, by_ms: i64) {
         shift(&mut self.start_timestamp_ms, by_ms);
         shift(&mut self.last_update_timestamp_ms, by_ms);
@@ -120,12 +119,12 @@ impl Transaction {
         }
     }
 
-    /// Whether no epoch is left for clients. The very last epoch is kept for fencing.
+    /// Whether the producer has used up its epochs. The last epoch is reserved for fencing.
     pub fn is_epoch_exhausted(&self) -> bool {
         is_epoch_exhausted(self.producer_epoch)
     }
 
-    /// A transactional id may be forgotten while it has no transaction open.
+    /// Whether the transactional id may expire, which requires that no transaction is in progress.
     pub fn may_expire(&self) -> bool {
         matches!(
             self.state,
@@ -150,8 +149,8 @@ impl Transaction {
             {
                 (bumped, self.producer_epoch)
             }
-            // A repeated request, because the first answer was lost. If another producer had been
-            // initialised in between, `last_producer_epoch` would be `NO_PRODUCER_EPOCH`.
+            // A retry after a lost response. If another producer had been initialised in between,
+            // `last_producer_epoch` would be `NO_PRODUCER_EPOCH`.
             Some(expected) if expected == self.last_producer_epoch => {
                 (self.producer_epoch, self.last_producer_epoch)
             }
@@ -196,7 +195,7 @@ impl Transaction {
         }
     }
 
-    /// The state after partitions were added, which are written to only then.
+    /// The state after adding `partitions`, which must precede the producer's writes to them.
     pub fn with_partitions(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -217,9 +216,9 @@ impl Transaction {
         next
     }
 
-    /// The state after the outcome was decided. With epoch bumps, the markers already have the
-    /// epoch that the producer goes on with. If that is the last epoch, the producer goes on with
-    /// `next_producer_id` instead.
+    /// The state after deciding to commit or abort. With epoch bumps, the markers carry the
+    /// producer's next epoch. If that is the last epoch, the producer switches to
+    /// `next_producer_id`.
     pub fn prepared(
         &self,
         committed: bool,
@@ -239,8 +238,8 @@ impl Transaction {
             ..self.clone()
         };
         if client_version >= EPOCH_BUMP_VERSION {
-            // There is no epoch after the very last one. An abort goes through all the same, so
-            // that the id can be used again.
+            // Saturate at the last epoch, so that an abort still succeeds and the transactional id
+            // can be used again.
             next.producer_epoch = self.producer_epoch.saturating_add(1);
             next.last_producer_epoch = self.producer_epoch;
         }
@@ -251,8 +250,8 @@ impl Transaction {
         next
     }
 
-    /// Like [`Self::prepared`] with an abort, but in the name of the coordinator: the producer is
-    /// fenced in any case.
+    /// Like [`Self::prepared`], for an abort by the coordinator. Always bumps the epoch, to fence
+    /// the producer.
     pub fn fenced(&self, next_producer_id: i64, now_ms: i64) -> Self {
         self.prepared(false, EPOCH_BUMP_VERSION, next_producer_id, now_ms)
     }
@@ -278,7 +277,7 @@ impl Transaction {
     }
 }
 
-/// `TransactionMetadata.isEpochExhausted`
+/// Whether a client's epoch can no longer be bumped (Kafka's `isEpochExhausted`).
 pub fn is_epoch_exhausted(epoch: i16) -> bool {
     epoch >= i16::MAX - 1
 }

@@ -1,5 +1,5 @@
-//! RFC 4180. NULL is an empty cell, and an empty text is `""`. A text that a spreadsheet would
-//! evaluate gets a leading apostrophe.
+//! Writes rows as CSV (RFC 4180). NULL is an empty cell, and an empty string is `""`. A string that
+//! a spreadsheet would evaluate as a formula gets a leading apostrophe.
 
 use indexmap::IndexMap;
 use streamgauge_batch::adhoc::Row;
@@ -16,7 +16,7 @@ pub fn write_header<'n>(names: impl Iterator<Item = &'n String>, out: &mut Strin
     out.push('\n');
 }
 
-/// Returns the first name in the rows that is no column.
+/// Appends `rows` as CSV. Returns the first field name that is not among `columns`, if any.
 pub fn write_rows(
     columns: &IndexMap<String, usize>,
     rows: &[Row],
@@ -52,7 +52,7 @@ fn write_cell(cell: &str, is_text: bool, out: &mut String) {
     let signs = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
     let is_formula =
         is_text && (cell.starts_with(['\t', '\r']) || cell.trim_start().starts_with(signs));
-    // Some spreadsheets also split at semicolons and tabs.
+    // Also quote semicolons and tabs, at which some spreadsheets split cells.
     let is_special = |byte| matches!(byte, b',' | b'"' | b'\n' | b'\r' | b';' | b'\t');
     if !is_formula && !cell.is_empty() && !cell.bytes().any(is_special) {
         return out.push_str(cell);

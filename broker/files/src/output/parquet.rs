@@ -1,7 +1,8 @@
 //! Writes the rows of a query as a Parquet file.
 //!
-//! A file has one schema, but the last row can still change the type of a column, or add one. So
-//! the rows wait in a temporary file while their types are learned. Memory holds one row group.
+//! A Parquet file has one schema, but even the last row can change a column's type or add a column.
+//! So the rows are buffered in a temporary file while their types are inferred. Only one row group
+//! is in memory.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -28,9 +29,9 @@ use super::types::{self, ColumnType, DECIMAL_DIGITS, Observed};
 use crate::column_stats::position;
 use crate::error::Error;
 
-/// The most columns of `SELECT *`.
+/// The maximum number of columns that `SELECT *` may produce.
 const COLUMNS_MAX: usize = 10_000;
-/// The memory of the values of a row group, and that of each value beside its text.
+/// The memory limit of a row group, and the overhead counted for each value besides its text.
 const GROUP_BYTES_MAX: usize = if cfg!(test) { 200 } else { 32 << 20 };
 const VALUE_BYTES: usize = 32;
 
@@ -40,14 +41,14 @@ pub struct ParquetFile {
     /// The row group that is being filled.
     group: Group,
     group_bytes: usize,
-    /// The full ones, each after its size.
+    /// A temporary file with the completed row groups, each prefixed with its size.
     groups: File,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 struct Group {
     rows: usize,
-    /// Without those that were added later.
+    /// The values by column index. Columns first seen after this group are missing.
     columns: Vec<Cells>,
 }
 
@@ -55,7 +56,7 @@ struct Group {
 #[derive(Default, Serialize, Deserialize)]
 struct Cells {
     json: String,
-    /// The index of each value's row, and the end of its JSON.
+    /// For each value, the index of its row and its end offset in `json`.
     ends: Vec<(usize, usize)>,
 }
 
@@ -110,7 +111,7 @@ impl ParquetFile {
             columns.resize_with(at + 1, Cells::default);
         }
         let cells = &mut columns[at];
-        // A repeated member has its last value.
+        // If a row repeats a field name, the last value wins.
         if cells.ends.pop_if(|last| last.0 == *rows).is_some() {
             cells.json.truncate(cells.ends.last().map_or(0, |it| it.1));
         }
@@ -129,7 +130,8 @@ impl ParquetFile {
         self.groups.write_all(&bytes)
     }
 
-    /// Writes the file. Returns warnings about its columns. An [`Error::Io`] is that of `out`.
+    /// Writes the file and returns warnings about its columns. [`Error::Io`] means that `out`
+    /// failed.
     pub fn finish(mut self, out: impl Write + Send) -> Result<Vec<String>, Error> {
         if self.group.rows > 0 {
             self.store_group().map_err(in_scratch)?;
@@ -140,7 +142,7 @@ impl ParquetFile {
             (self.columns).extend(declared.map(|it| (it.0.clone(), Observed::default())));
         }
         if self.columns.is_empty() {
-            // Readers refuse a file without columns.
+            // Add a placeholder column, because Parquet readers reject a file without columns.
             self.columns.insert("value".to_owned(), Observed::default());
             warnings.push("no row has a column, so the file has an empty one, 'value'".to_owned());
         }

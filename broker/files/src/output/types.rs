@@ -25,11 +25,11 @@ pub(super) enum ColumnType {
     /// Arrays and objects.
     Json,
     String,
-    /// Values that have no type in common, as text.
+    /// Values without a common type, which are written as strings.
     Mixed,
 }
 
-/// The kinds of values, as bits.
+/// Bit flags for the kinds of values, combined in `Observed::kinds`.
 const BOOLEAN: u16 = 1;
 const NUMBER: u16 = 1 << 1;
 const NOT_FINITE: u16 = 1 << 2;
@@ -40,14 +40,14 @@ const LOCAL_TIME: u16 = 1 << 6;
 const OTHER_TEXT: u16 = 1 << 7;
 const TEXTS: u16 = NOT_FINITE | DATE | INSTANT | LOCAL_TIME | OTHER_TEXT;
 
-/// The types of a column's values so far.
+/// What has been observed of a column's values so far, from which its type is inferred.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     kinds: u16,
-    /// The most digits before and after the point.
+    /// The maximum number of digits before the decimal point. `scale` is the maximum after it.
     whole_digits: u32,
     scale: u32,
-    /// True if some number, or the nanoseconds of some time, exceed 64 bits.
+    /// True if some number, or some time in nanoseconds, does not fit in an `i64`.
     exceeds_long: bool,
     /// True if a double would change the digits of some number.
     exceeds_double: bool,
@@ -61,7 +61,7 @@ impl Observed {
             b"true" | b"false" => BOOLEAN,
             b"\"NaN\"" | b"\"Infinity\"" | b"\"-Infinity\"" => NOT_FINITE,
             [b'[' | b'{', ..] => NESTED,
-            // The column is one of texts, whatever follows.
+            // The column already has plain text, so skip parsing further strings as times.
             [b'"', ..] if self.kinds & OTHER_TEXT != 0 => OTHER_TEXT,
             [b'"', ..] if days(json).is_some() => DATE,
             [b'"', ..] => time(json).map_or(OTHER_TEXT, |(nanos, has_zone)| {
@@ -84,7 +84,7 @@ impl Observed {
         }
         let double = || json.parse::<f64>().ok().filter(|it| it.is_finite());
         let Ok(number) = Decimal::parse(json).map(Decimal::normalized) else {
-            // Queries, too, read a number of more than 38 digits as a double.
+            // Treat a number of more than 38 digits as a double, as queries do.
             (self.whole_digits, self.exceeds_long) = (DECIMAL_DIGITS + 1, true);
             self.exceeds_double |= double().is_none();
             return NUMBER;
@@ -104,7 +104,7 @@ impl Observed {
         NUMBER
     }
 
-    /// A declared type applies if it holds the values.
+    /// The `declared` type if it holds all the values, or else the type inferred from them.
     pub fn column_type(&self, declared: Option<SqlType>) -> ColumnType {
         let has_only = |kinds: u16| self.kinds & !kinds == 0;
         let decimal = |scale: u32| {
@@ -152,7 +152,7 @@ impl Observed {
     }
 }
 
-/// A number times `10^scale`, if that is whole.
+/// The JSON number multiplied by `10^scale`, if the result is an integer.
 pub(super) fn scaled(json: &str, scale: u32) -> Option<i128> {
     let number = Decimal::parse(json).ok()?.normalized();
     number
@@ -160,14 +160,14 @@ pub(super) fn scaled(json: &str, scale: u32) -> Option<i128> {
         .checked_mul(10_i128.checked_pow(scale.checked_sub(number.scale())?)?)
 }
 
-/// The content of a string that begins like `2026-03-02`.
+/// The content of a JSON string, if it begins with a date such as `2026-03-02`.
 fn dated(json: &str) -> Option<&str> {
     let text = json.strip_prefix('"')?.strip_suffix('"')?;
     let start = text.as_bytes().first_chunk::<10>()?;
     matches!(start, [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _]).then_some(text)
 }
 
-/// The days since the epoch.
+/// Parses a JSON string that holds a date into days since the epoch.
 pub(super) fn days(json: &str) -> Option<i32> {
     let date: Date = dated(json).filter(|text| text.len() == 10)?.parse().ok()?;
     (date.duration_since(EPOCH.date()).as_hours() / 24)
@@ -175,10 +175,10 @@ pub(super) fn days(json: &str) -> Option<i32> {
         .ok()
 }
 
-/// The nanoseconds since the epoch, and whether the time has an offset.
+/// Parses a JSON string into nanoseconds since the epoch, and whether it has a UTC offset.
 pub(super) fn time(json: &str) -> Option<(i128, bool)> {
     let text = dated(json).filter(|text| text.contains(':') && !text.contains('['))?;
-    // Queries write their times in this form.
+    // Fast path for the format in which queries write timestamps.
     if let [.., b'T', _, _, b':', _, _, b':', _, _, b'.', _, _, _, b'Z'] = text.as_bytes()
         && let Some(ms) = read_timestamp(text)
     {

@@ -1,4 +1,4 @@
-//! Avro's object container files. The decoder of jobs reads the values, so a file gives the same
+//! Reads Avro object container files. It uses the same decoder as jobs, so a file yields the same
 //! fields as a topic.
 //!
 //! ```text
@@ -59,7 +59,7 @@ impl Header {
         }
         let mut metadata = BTreeMap::new();
         while let count @ (..=-1 | 1..) = long(file)? {
-            // A negative count precedes the size of the entries.
+            // A negative count is followed by the entries' size in bytes, which is not needed.
             if count < 0 {
                 long(file)?;
             }
@@ -80,7 +80,7 @@ impl Header {
         })
     }
 
-    /// The number of values in the next block, and their bytes.
+    /// Reads the next block, and returns its value count and decompressed bytes.
     fn block(&self, file: &mut impl Read) -> io::Result<(u64, Vec<u8>)> {
         let (count, block) = (long(file)?.unsigned_abs(), bytes(file)?);
         if exactly(file, SYNC_BYTES)? != self.sync || count > BLOCK_BYTES_MAX {

@@ -1,4 +1,5 @@
-//! The rows of a CSV file. Quotes are strict, so that a stray one cannot swallow other rows.
+//! Reads the rows of a CSV file. Quoting is strict, so that a stray quote cannot swallow other
+//! rows.
 
 use std::collections::VecDeque;
 
@@ -14,7 +15,7 @@ use crate::error::{Error, Place, quoted};
 use crate::input::Lines;
 use crate::options::{Options, Totals};
 
-/// A quote that is still open after so many bytes is a stray one.
+/// The size limit of a multi-line row. A quote that is still open after it counts as stray.
 const JOINED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn read(
@@ -52,7 +53,7 @@ pub(super) fn read(
         } else if let Ok(cells) = split(&line.replace("\\\"", "\"\""), delimiter) {
             table.add(place, &line, &cells, visit)?;
         } else if delimiter == '\t' || line.starts_with('#') {
-            // Most writers of tabs quote nothing.
+            // Treat quotes as plain characters, since most writers of TSV do not quote cells.
             table.add(place, &line, &split_unquoted(&line, delimiter), visit)?;
         } else {
             visit(
@@ -67,7 +68,7 @@ pub(super) fn read(
 struct Table<'t> {
     layout: &'t CsvLayout,
     options: &'t Options,
-    /// By the latest header.
+    /// The column names from the most recent header line.
     names: Vec<String>,
 }
 
@@ -125,7 +126,7 @@ impl Table<'_> {
             let text = match cells.get(at).map_or("", |it| it) {
                 "" if is_unnamed(at) => continue,
                 "-" if self.layout.has_directives => "",
-                // This formula keeps a spreadsheet from dropping leading zeros.
+                // Unwrap `="007"`, a formula that stops spreadsheets from dropping leading zeros.
                 text => {
                     (text.strip_prefix("=\"").and_then(|it| it.strip_suffix('"'))).unwrap_or(text)
                 }
@@ -154,7 +155,8 @@ impl Lookahead<'_> {
         })
     }
 
-    /// Takes the lines that complete a row with an open quote, if there are such.
+    /// Joins `first`, which has an open quote, with the lines that complete its row. Returns `None`
+    /// and consumes no line if the quote is not closed properly.
     fn join(&mut self, first: &str, delimiter: char) -> Result<Option<String>, Error> {
         let (mut joined, mut count, mut may_close) = (first.to_owned(), 0, true);
         while joined.len() < JOINED_BYTES_MAX {

@@ -12,9 +12,9 @@ use crate::error::{Error, quoted};
 use crate::number::is_placeholder;
 use crate::options::Options;
 
-/// Most names of a header are no longer than this.
+/// A row can be a header only if most of its cells have at most this many characters.
 const NAME_CHARS_MAX: usize = 48;
-/// InfluxDB's export begins with these rows.
+/// The labels of the annotation rows that begin an InfluxDB CSV export.
 const ANNOTATIONS: [&str; 3] = ["#group", "#datatype", "#default"];
 const UNIT_ROWS_MAX: usize = 3;
 
@@ -22,18 +22,19 @@ pub(super) struct CsvLayout {
     pub delimiter: char,
     /// The first and the last line of the header. Both are 0 without one.
     pub header_lines: (u64, u64),
-    /// As they are written.
+    /// The header's cells as written in the file, before they are made unique in `names`.
     pub header: Vec<String>,
     pub names: Vec<String>,
     /// True for W3C's and Zeek's logs, in which comments name the columns and `-` is NULL.
     pub has_directives: bool,
 }
 
-/// A row of the sample, with its first and last line.
+/// A row of the sample: its first and last line numbers, and its cells.
 type Row = ((u64, u64), Vec<String>);
 
 impl CsvLayout {
-    /// Returns `None` for plain text, unless the file `is_csv` for certain.
+    /// Detects the layout from sample `lines`. Returns `None` if they look like plain text, unless
+    /// `is_csv` is set.
     pub fn detect(
         lines: &[String],
         options: &Options,
@@ -130,11 +131,11 @@ impl CsvLayout {
     }
 }
 
-/// The sample with one delimiter.
+/// The sample lines, split with one candidate delimiter.
 struct Table {
     delimiter: char,
     rows: Vec<Row>,
-    /// The usual number of cells, and the number of rows that have it.
+    /// The typical number of cells per row. `count` is the number of rows that have it.
     width: usize,
     count: usize,
 }
@@ -161,7 +162,7 @@ impl Table {
             }
             text.clear();
         }
-        // Rows weigh by their cells, since a bank may put more lines above a table than into it.
+        // Weight rows by cell count: a bank export may have more preamble lines than table rows.
         let mut counts = BTreeMap::<usize, usize>::new();
         rows.iter()
             .for_each(|row: &Row| *counts.entry(row.1.len()).or_default() += 1);
@@ -177,7 +178,8 @@ impl Table {
         }
     }
 
-    /// Decimal commas split rows too, but not the header.
+    /// A sort key for choosing the delimiter. One that yields a header ranks first, because decimal
+    /// commas split the data rows too, but not the header.
     fn rank(&self) -> impl Ord + use<> {
         let is_split = self.width > 1;
         let is_whole = |name: &String| !name.contains([';', '\t', '|']);
@@ -193,8 +195,9 @@ impl Table {
         )
     }
 
-    /// False for a log whose lines happen to have delimiters. Nothing confirms a single line, so
-    /// there a blank means prose.
+    /// Whether the first full row looks like column names. False for a log whose lines happen to
+    /// contain delimiters. A lone row has no others to confirm it, so it counts as prose if it has
+    /// a space.
     fn begins_with_names(&self, lines: &[String]) -> bool {
         self.rows
             .get(self.first_full())
@@ -207,8 +210,9 @@ impl Table {
             })
     }
 
-    /// The position of the first row that is no title. A spreadsheet pads titles with delimiters,
-    /// and some programs end only the header with one, or only the rows.
+    /// The index of the first row that is not a title. The cell count alone is not enough:
+    /// spreadsheets pad titles with delimiters, and some programs add a trailing delimiter only to
+    /// the header or only to the rows.
     fn first_full(&self) -> usize {
         let used = |row: &Row| {
             row.1
@@ -234,9 +238,10 @@ impl Table {
         .unwrap_or(0)
     }
 
-    /// Data loggers put units and methods below the header. Such a row has no typed cell, and words
-    /// only where the rows below have numbers or times, in two columns or more. Only its lack of a
-    /// time tells it from data, so a file without times has none.
+    /// The last line of the rows with units and methods that data loggers put below the header, if
+    /// any. Such a row has no typed cell, and has words in two or more columns, all of which hold
+    /// numbers or times below. Only its missing time distinguishes it from data, so a file without
+    /// times has none.
     fn last_line_of_units(&self) -> Option<u64> {
         let below = self.rows.get(self.first_full() + 1..)?;
         let count = (below
@@ -257,7 +262,7 @@ impl Table {
         Some(last.0.1)
     }
 
-    /// The header, with its names. `None` if the first row may be data.
+    /// The header row and its column names. `None` if the first full row may be data.
     fn header(&self) -> Option<(&Row, Vec<String>)> {
         let (row, below) = self.rows.get(self.first_full()..)?.split_first()?;
         let mut names = row.1.clone();
@@ -288,7 +293,7 @@ pub(super) fn look_like_names(cells: &[String]) -> bool {
     long.count() * 2 < cells.len().max(1) && !cells.iter().any(|it| has_clock(it))
 }
 
-/// True if both have the same names, in any order.
+/// Whether `cells` has the same names as `header`, in any order.
 pub(super) fn is_permutation(header: &[String], cells: &[impl AsRef<str>]) -> bool {
     let cells = || cells.iter().map(AsRef::as_ref);
     let names = || header.iter().map(String::as_str);
@@ -296,7 +301,7 @@ pub(super) fn is_permutation(header: &[String], cells: &[impl AsRef<str>]) -> bo
         && BTreeSet::from_iter(cells()) == BTreeSet::from_iter(names())
 }
 
-/// The names after `#Fields:` or `#fields`.
+/// Parses the column names of a `#Fields:` or `#fields` line.
 pub(super) fn directive(line: &str) -> Option<Vec<String>> {
     let names = line
         .strip_prefix("#Fields:")
@@ -304,7 +309,7 @@ pub(super) fn directive(line: &str) -> Option<Vec<String>> {
     Some(names.split_whitespace().map(str::to_owned).collect())
 }
 
-/// An empty name becomes `c3`, and a repeated one `name_2`.
+/// Makes column names unique. An empty third name becomes `c3`, and a repeated `name` `name_2`.
 pub(super) fn unique_names(header: &[String]) -> Vec<String> {
     let (given, mut taken) = (BTreeSet::from_iter(header), BTreeSet::new());
     let mut numbers = BTreeMap::new();

@@ -9,7 +9,7 @@ use super::row::{Visitor, each_line};
 use crate::error::{Error, Place};
 use crate::input::Lines;
 
-/// Lines beyond this size of an entry are read by themselves.
+/// The size limit of a multi-line entry. A line that would exceed it starts a new entry.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
 
 /// A time at the start of a line, after any colour codes: in brackets, as a date and a time of day,
@@ -28,7 +28,7 @@ pub(super) fn begins_with_time(line: &str) -> bool {
     LEADING_TIME.is_match(line)
 }
 
-/// The time with which a line begins, with the abbreviation of its zone if that has one meaning.
+/// The timestamp at the start of a line, including its zone abbreviation if that is unambiguous.
 pub(super) fn leading_time(line: &str) -> Option<&str> {
     let time = LEADING_TIME.captures(line)?.extract::<1>().1[0];
     let is_no_zone = |word: &str| {
@@ -59,11 +59,12 @@ pub(super) fn has_clock(text: &str) -> bool {
     text.as_bytes().windows(7).any(is_clock)
 }
 
-/// The first line of an entry, and the others, each after a line break.
+/// A log entry: its first line, and its continuation lines, each preceded by a line break.
 pub(super) type Entry<'e> = (&'e str, &'e str);
 
-/// Visits the entries. `continues` gets the first line of an entry and a later line. `read` makes
-/// an item of an entry for `visit`, which gets unreadable lines directly.
+/// Groups lines into entries and calls `read` for each, which passes the resulting item to `visit`.
+/// `continues(first, line)` decides whether `line` belongs to the entry that begins with `first`.
+/// Unreadable lines go directly to `visit`.
 pub(super) fn each_entry(
     lines: Lines<'_>,
     continues: impl Fn(&str, &str) -> bool,

@@ -1,4 +1,4 @@
-//! JSON as rows: one value a line, an array, or indented values one after the other.
+//! Reads JSON as rows: JSON Lines, an array, or a sequence of pretty-printed values.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -20,7 +20,7 @@ pub(super) enum Framing {
 }
 
 impl Framing {
-    /// `None` unless the beginning of a text is JSON.
+    /// Detects the framing from the start of a file. `None` if it does not look like JSON.
     pub fn of(head: &[u8]) -> Option<Framing> {
         let lines = head.split(|it| matches!(it, b'\n' | b'\r'));
         let lines = Vec::from_iter(lines.filter(|it| !it.trim_ascii().is_empty()));
@@ -43,7 +43,7 @@ impl Framing {
     }
 }
 
-/// Passes JSON values to a visitor of rows.
+/// Converts JSON values to rows and passes them to a visitor.
 pub(super) struct Objects<'o, 'v> {
     pub unnest: Option<&'o str>,
     pub nested: Option<&'o str>,
@@ -58,7 +58,7 @@ impl<'o> Objects<'o, '_> {
         }
     }
 
-    /// Like [`Objects::add`], for the members of an object.
+    /// Like [`Objects::add`], for an object that is already split into its members.
     pub fn add_cells<'c>(&mut self, place: Place, cells: &mut Cells<'c>) -> Result<(), Error>
     where
         'o: 'c,
@@ -77,7 +77,7 @@ impl<'o> Objects<'o, '_> {
     }
 
     fn add_row(&mut self, place: Place, json: &str) -> Result<(), Error> {
-        // The engine's scanner is faster. Serde tells what is wrong with any other text.
+        // Try the engine's faster scanner first. Serde handles the rest, and describes errors.
         let outline = Outline::of(json, 1).filter(|it| it.is_valid && json.starts_with('{'));
         if let Some(outline) = outline {
             let mut names = Vec::with_capacity(16);
@@ -124,7 +124,7 @@ impl<'o> Objects<'o, '_> {
 
 type Cells<'c> = Vec<(&'c str, Cell<'c>)>;
 
-/// The value at a path such as `a.b`. A name may have dots too.
+/// The value at a dotted path such as `a.b`. Member names may themselves contain dots.
 fn member_in<'j>(cells: &[(&str, Cell<'j>)], path: &str) -> Option<&'j str> {
     cells.iter().find_map(|(name, cell)| {
         let (Cell::Json(json) | Cell::Text(json)) = *cell;
@@ -143,8 +143,8 @@ fn member_at<'j>(json: &'j str, path: &str) -> Option<&'j str> {
     member_in(&Vec::from_iter(cells), path)
 }
 
-/// Splits a text at the ends of its values, and of the elements of its arrays. Only one is in
-/// memory, also if the text is one line.
+/// Reads each top-level value, or each element of a top-level array, as a row. Only one value is in
+/// memory at a time, even if the whole text is one line.
 pub(super) fn read_values(
     mut text: impl BufRead,
     limits: Limits,
@@ -166,7 +166,8 @@ pub(super) fn read_values(
                     is_escaped = !is_escaped && byte == b'\\';
                 }
                 b'"' => is_in_string = true,
-                // One blank keeps `1 2` from becoming a number.
+                // Drop whitespace, but keep a space after a digit so that `1 2` does not become
+                // `12`.
                 b' ' | b'\t' | b'\r' | b'\n' => {
                     value.extend(value.last().is_some_and(u8::is_ascii_digit).then_some(b' '));
                     continue;
@@ -201,7 +202,7 @@ pub(super) fn read_values(
     Ok(())
 }
 
-/// The members of an object, with their values as they are written.
+/// The members of a JSON object, with their values as unparsed JSON text.
 pub(super) struct Members<'j>(Vec<(Name<'j>, &'j RawValue)>);
 
 #[derive(Deserialize)]

@@ -1,4 +1,4 @@
-//! The lines of logs as rows, through the decoders of jobs or a regular expression.
+//! Reads log files as rows, with the line decoders that jobs use or with a regular expression.
 
 use regex::Regex;
 use streamgauge_common::value::write_json_string;
@@ -14,7 +14,7 @@ use crate::input::Lines;
 use crate::number::Number;
 use crate::options::{FileFormat, Options, name_of};
 
-/// The column for the further lines of an entry, if no group of `--pattern` can take them.
+/// The column for an entry's continuation lines, if no group of `--pattern` can take them.
 const CONTINUATION: &str = "continuation";
 
 pub(super) fn read(
@@ -64,7 +64,7 @@ pub(super) fn read(
             write_json_string(&format!("{own}{rest}"), &mut message);
             cells.push(("message", Cell::Json(&message)));
         }
-        // The decoder gives the local time of RFC 3164 as UTC.
+        // RFC 3164 times are local, but the decoder marks them as UTC, so remove the `Z`.
         let after_priority =
             line.trim_start_matches(|it: char| it.is_ascii_digit() || "<> ".contains(it));
         if format == FileFormat::Syslog
@@ -78,12 +78,13 @@ pub(super) fn read(
     })
 }
 
-/// An indented line may quote a time.
+/// Whether a line has no timestamp of its own. True for any indented line, which may only quote
+/// one.
 fn lacks_time(line: &str) -> bool {
     line.starts_with([' ', '\t']) || !has_clock(line) && !begins_with_time(line)
 }
 
-/// A row has the entry as `value`, and the `time` with which it begins.
+/// Reads plain text. Each entry becomes a row with its text as `value` and any leading `time`.
 fn read_text(lines: Lines<'_>, visit: &mut Visitor<'_>) -> Result<(), Error> {
     let continues = |first: &str, line: &str| lacks_time(line) && begins_with_time(first);
     let mut value = String::new();
@@ -96,14 +97,15 @@ fn read_text(lines: Lines<'_>, visit: &mut Visitor<'_>) -> Result<(), Error> {
     })
 }
 
-/// The further lines of an entry go to the group that ends its first line, unless that is a number.
+/// Reads rows with `--pattern`. An entry's continuation lines are appended to the group that ends
+/// its first line, unless that group is a number.
 fn read_matches(lines: Lines<'_>, pattern: &Regex, visit: &mut Visitor<'_>) -> Result<(), Error> {
     let names = Vec::from_iter(pattern.capture_names().flatten());
     if names.is_empty() {
         let reason = r"--pattern needs a named group for each column, as in (?<level>\w+)";
         return Err(Error::Invalid(reason.to_owned()));
     }
-    // A loose pattern matches the lines of a stack trace too.
+    // After a leading time, ignore the pattern: a loose one also matches stack trace lines.
     let continues = |first: &str, line: &str| {
         lacks_time(line) && (begins_with_time(first) || has_clock(first) && !pattern.is_match(line))
     };
@@ -132,7 +134,8 @@ fn read_matches(lines: Lines<'_>, pattern: &Regex, visit: &mut Visitor<'_>) -> R
     })
 }
 
-/// The reference that gives all times this year. A time may lie a week after its reference.
+/// The reference time that puts all times without a year into `year`. It is 24 December, because a
+/// time may lie up to a week after its reference.
 pub(super) fn end_of_year(year: i16) -> Option<i64> {
     read_timestamp(&format!("{year}-12-24T23:59:59.999Z"))
 }

@@ -27,23 +27,23 @@ pub use row::text_of;
 pub(crate) use row::{Cell, Item, Visitor, record_bytes, trimmed};
 use spool::Spool;
 
-/// The format is detected from so many lines. All others are validated against it.
+/// The number of lines from which the format is detected. The rest are validated against it.
 const SAMPLE_LINES: usize = 1000;
 
-/// Takes the name of a column.
+/// A predicate on column names that selects the columns to read.
 pub(crate) type Wanted<'w> = &'w dyn Fn(&str) -> bool;
 
 pub(crate) struct Rows {
     pub input: Input,
     encoding: &'static Encoding,
     layout: Layout,
-    /// If set, the rows come from here.
+    /// If set, rows are read from this temporary copy instead of being parsed again.
     spool: Option<Spool>,
     /// True if the spool has only the first rows.
     pub is_cut: bool,
-    /// The path of a nested field that each row gets as a further cell, with dots in its name.
+    /// The dotted path of a nested field that is added to each row as an extra cell of that name.
     pub nested: Option<String>,
-    /// Supplies the year of times without one.
+    /// The reference time from which times without a year get their year.
     pub reference_ms: i64,
     pub warnings: Vec<String>,
 }
@@ -98,14 +98,15 @@ impl Rows {
         })
     }
 
-    /// Parses the file for all further passes of a query, and keeps the columns that are wanted.
+    /// Parses the file once, and spools the wanted columns for the later passes of a query.
     pub fn spool(
         &mut self,
         options: &Options,
         is_wanted: Wanted<'_>,
         rows_max: Option<usize>,
     ) -> Result<(), Error> {
-        // The type of any other cell depends on its whole column.
+        // Apply `rows_max` only to cells with their own types. Other types depend on the whole
+        // column.
         let has_types = matches!(
             self.layout,
             Layout::Json(_) | Layout::Parquet(_) | Layout::Avro
@@ -114,7 +115,7 @@ impl Rows {
         let left = rows_max.filter(|_| keeps_values);
         let mut left = left.map(|it| it.max(1));
         let (mut spool, mut is_cut) = (Spool::new()?, false);
-        // Most rows have the names of the row before.
+        // Cache `is_wanted` by position, since most rows have the same names as the previous one.
         let mut known = Vec::<(String, bool)>::new();
         let mut is_kept = |at: usize, name: &str| match known.get(at) {
             Some((own, is_kept)) if own == name => *is_kept,
@@ -142,7 +143,8 @@ impl Rows {
         (self.spool, self.is_cut) = (None, false);
     }
 
-    /// Returns `Ok` if the visitor has stopped the reading.
+    /// Calls `visit` for each item of the file. A visitor's `Error::Stopped` ends the read with
+    /// `Ok`.
     pub fn read(&self, options: &Options, visit: &mut Visitor<'_>) -> Result<(), Error> {
         self.read_columns(options, &|_| true, visit)
     }
@@ -205,7 +207,8 @@ impl Rows {
         matches!(self.layout, Layout::Log(FileFormat::Text))
     }
 
-    /// False if a file without rows has been misread, since what it has is no header.
+    /// Whether the file can plausibly have no rows. If not, as when a CSV header does not look like
+    /// column names, a result of no rows means that the file was misread.
     pub fn may_have_no_rows(&self, skips_nothing: bool) -> bool {
         match &self.layout {
             Layout::Csv(layout) => look_like_names(&layout.header),
@@ -213,7 +216,7 @@ impl Rows {
         }
     }
 
-    /// Spreadsheets write semicolons where the decimal separator is a comma.
+    /// Whether the delimiter is `;`, which spreadsheets use where the decimal separator is a comma.
     pub fn has_semicolons(&self) -> bool {
         matches!(&self.layout, Layout::Csv(it) if it.delimiter == ';')
     }
@@ -266,7 +269,7 @@ impl Layout {
             let detection = Detection::of(&[lines.iter().map(|it| it.as_bytes()).collect()]);
             FileFormat::from_str(&detection.format, false).ok()
         };
-        // The further lines of its entries can outnumber the first ones.
+        // Try syslog on the lines with a time alone, since continuation lines can outnumber them.
         let of_entries = detect(sample.iter().filter(|it| has_clock(it)).collect())
             .filter(|it| *it == FileFormat::Syslog);
         let is_csv = format.is_some()

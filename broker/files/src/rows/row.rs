@@ -1,4 +1,4 @@
-//! The rows that all formats give.
+//! The row and cell types that the readers of all formats produce.
 
 use std::borrow::Cow;
 
@@ -9,22 +9,22 @@ pub(crate) type Visitor<'v> = dyn FnMut(Place, Item<'_>) -> Result<(), Error> + 
 
 pub(crate) enum Item<'r> {
     Row(&'r [(&'r str, Cell<'r>)]),
-    /// A line that is no row, with a noun for it.
+    /// A line that is not a row, with a noun that describes it in the report, such as "comment".
     Skipped(&'static str),
-    /// A row that cannot be read, with the end of a sentence that begins with its place.
+    /// A row that cannot be read, with the reason worded to follow its position, as in "line 3 …".
     Bad(String),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cell<'r> {
-    /// A text whose type is open, as in CSV.
+    /// Untyped text, as in CSV, whose type must be inferred.
     Text(&'r str),
-    /// A value that has its type.
+    /// A typed value, as JSON text.
     Json(&'r str),
 }
 
 impl<'r> Cell<'r> {
-    /// The value without the quotes of JSON. NULL is empty.
+    /// The cell as plain text: a JSON string is unquoted, and `null` is empty.
     #[inline]
     pub fn text(self) -> Cow<'r, str> {
         match self {
@@ -43,7 +43,7 @@ impl<'r> Cell<'r> {
 #[inline]
 pub fn text_of(json: &str) -> Option<Cow<'_, str>> {
     let inside = json.strip_prefix('"')?.strip_suffix('"')?;
-    // Without an early exit, the compiler tests many bytes at a time.
+    // Use `fold` rather than `any`: without an early exit, the compiler vectorises the loop.
     match inside.bytes().fold(false, |has, it| has | (it == b'\\')) {
         true => serde_json::from_str::<String>(json).ok().map(Cow::Owned),
         false => Some(Cow::Borrowed(inside)),

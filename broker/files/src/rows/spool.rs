@@ -27,12 +27,12 @@ pub(super) struct Spool {
     file: File,
     size: u64,
     nouns: Vec<&'static str>,
-    /// The block that is being written.
+    /// The heads of the block that is being written. `text` has its names and values.
     heads: Vec<u8>,
     text: String,
 }
 
-/// The caller reports the error with the name of the input, which is not at fault.
+/// Attributes an error to the temporary file. The caller prefixes it with the input file's name.
 fn in_scratch(error: io::Error) -> io::Error {
     io::Error::other(format!(
         "its temporary copy in $TMPDIR cannot be written: {error}"
@@ -50,7 +50,7 @@ impl Spool {
         })
     }
 
-    /// `is_kept` chooses the cells of a row by their position and name.
+    /// Appends an item. For a row, `is_kept` selects the cells to store, by position and name.
     pub fn push(
         &mut self,
         place: Place,

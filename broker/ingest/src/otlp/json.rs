@@ -3,7 +3,7 @@
 //! Besides what OTLP specifies, this accepts what protobuf's generic JSON printers write: names
 //! with underscores, enums by name and ids in base64. Unknown fields are skipped.
 //!
-//! A value that does not fit its field removes the innermost item or group of items around it.
+//! A value of the wrong type rejects the innermost item or group of items that contains it.
 
 use std::fmt;
 
@@ -19,13 +19,13 @@ use super::writer::DEPTH_MAX;
 use crate::Error;
 use crate::json::{content, parts};
 
-/// The length of a nested message is a varint that is padded to this size and filled in afterwards.
+/// The size reserved for a nested message's length, a padded varint that is filled in afterwards.
 const LENGTH_BYTES: usize = 5;
-/// `serde_json` nests at most 128 levels, and each level of a map takes four. A value at this depth
-/// therefore gets a parser of its own.
+/// The depth at which a value gets a fresh parser. `serde_json` allows only 128 levels of nesting,
+/// and each level of an OTLP map takes four.
 const DEPTH_OF_NEW_PARSER: usize = DEPTH_MAX / 2;
 
-/// Returns the request without the items that could not be converted, and those items.
+/// Returns the request in protobuf, and a summary of the items that could not be converted.
 pub(crate) fn from_json(
     json: &str,
     signal: Signal,
@@ -41,7 +41,8 @@ pub(crate) fn from_json(
         has_unknown_request: false,
     };
     let mut input = serde_json::Deserializer::from_str(json);
-    // The Collector's file exporter writes a request per line. In protobuf, they merge into one.
+    // Loop, because the Collector's file exporter writes one request per line. Concatenated
+    // protobuf messages merge into one.
     loop {
         let request = Nested {
             field: ("", 0, Type::Group("request", schema::request(signal))),
@@ -52,7 +53,7 @@ pub(crate) fn from_json(
             _ if out.bytes.len() > bytes_max => return Err(Error::Decompressed { bytes_max }),
             Err(error) => {
                 let mut reason = error.to_string();
-                // The error may quote a string of any length.
+                // Replace a long message, since serde may quote a string of any length.
                 if reason.len() > 300 {
                     reason = format!("unexpected value at line {}", error.line());
                 }
@@ -65,7 +66,7 @@ pub(crate) fn from_json(
     }
 }
 
-/// The signal that the first member of a JSON object names.
+/// Detects the signal from the name of the JSON object's first member, such as `resourceLogs`.
 pub(super) fn signal_of_json(json: &[u8]) -> Option<Signal> {
     let members = json.trim_ascii_start().strip_prefix(b"{")?;
     let name = members.trim_ascii_start().strip_prefix(b"\"resource")?;
@@ -84,12 +85,13 @@ struct Output {
     /// The first error in the innermost item or group that is being converted.
     error: Option<Error>,
     rejected: Option<Rejected>,
-    /// A request had members, and none of them was known.
+    /// True if a request had members, but none that this signal defines.
     has_unknown_request: bool,
 }
 
 impl Output {
-    /// OTLP ignores unknown names. A sender that uses no other gets a warning, with no items.
+    /// Returns the protobuf and the rejected items. OTLP ignores unknown names, but a request with
+    /// only unknown names gets a warning, as a rejection of zero items.
     fn finish(self) -> (Vec<u8>, Option<Rejected>) {
         let own = schema::request(self.signal).first();
         let warning = own.filter(|_| self.has_unknown_request).map(|(name, ..)| {
@@ -157,7 +159,8 @@ impl<'de> Visitor<'de> for Request<'_> {
         }
         self.0.out.has_unknown_request |= has_any && !has_own;
         match schema::request(self.0.out.signal) {
-            // The sender has the route of another signal. Skipping it would lose data silently.
+            // The request was sent to another signal's route. Fail rather than lose its data
+            // silently.
             [(name, ..), ..] if has_other && !has_own => Err(de::Error::missing_field(name)),
             _ => Ok(()),
         }
@@ -168,7 +171,7 @@ impl<'de> Visitor<'de> for Request<'_> {
 struct Nested<'o> {
     /// The field that holds the message.
     field: Field,
-    /// The number of `AnyValue`s around the message's members.
+    /// The number of `AnyValue`s that enclose the message's members.
     depth: usize,
     out: &'o mut Output,
 }
@@ -195,7 +198,7 @@ impl Nested<'_> {
         members: &mut A,
     ) -> Result<(), A::Error> {
         let fields = self.field.2.fields().unwrap_or_default();
-        // One value past the deepest level is enough for the writer to reject the item.
+        // Skip deeper values: one level past the limit is enough for the writer to reject the item.
         let Some(field) = find(fields, name).filter(|_| self.depth <= DEPTH_MAX + 1) else {
             return members.next_value::<IgnoredAny>().map(drop);
         };
@@ -224,7 +227,8 @@ impl Nested<'_> {
         members.next_value_seed(nested)
     }
 
-    /// Handles a scalar in the place of a message. In that of items, their number is unknown.
+    /// Handles a scalar where a message is expected. If that is an item or a group, the whole
+    /// request fails, because the number of rejected items would be unknown.
     fn misfit<E: de::Error>(self, found: Unexpected<'_>, kind: &str) -> Result<(), E> {
         if let Type::Group(..) | Type::Item(_) = self.field.2 {
             return Err(E::invalid_type(found, &self));

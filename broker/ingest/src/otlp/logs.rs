@@ -1,10 +1,10 @@
-//! A `LogRecord` as a flat record without a key.
+//! Converts a `LogRecord` to a flat record without a key.
 
 use super::wire::Message;
 use super::writer::{Origin, Writer};
 use crate::error::Fault;
 
-/// Each name stands for four severity numbers, from 1.
+/// The severity names. Each covers four severity numbers, starting from 1.
 pub(super) const SEVERITIES: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
 
 pub(super) fn read(
@@ -13,13 +13,13 @@ pub(super) fn read(
     out: &mut Writer<'_>,
 ) -> Result<(), Fault> {
     let time_ns = match log.number(1)? {
-        // The time at which the SDK or the Collector observed the record.
+        // Fall back to the time at which the SDK or the Collector observed the record.
         0 => log.number(11)?,
         time_ns => time_ns,
     };
     let timestamp = out.begin(time_ns, origin)?;
     let number = log.number(2)?;
-    // SDKs disagree about the text, as in WARN and WARNING, but not about the number.
+    // Derive the name from the number, because SDKs differ in the text, as in WARN and WARNING.
     if let Some(severity) = SEVERITIES.get((number.wrapping_sub(1) / 4) as usize) {
         out.field("severity", severity);
         out.field("severity_number", number);

@@ -1,5 +1,5 @@
-//! Each data point of a `Metric` as a flat record. The key identifies the series, so that its
-//! points stay in order.
+//! Converts each data point of a `Metric` to a flat record. The key identifies the series, so that
+//! its points stay in order.
 
 use super::wire::{FIXED_64, Message, VARINT};
 use super::writer::{Origin, Writer, hash_of, hex_id};
@@ -12,18 +12,18 @@ pub(super) const TEMPORALITIES: [&str; 3] = ["unspecified", "delta", "cumulative
 
 struct Type {
     name: &'static str,
-    /// The field of `Metric` that has the points.
+    /// The number of the `Metric` field that holds this type's data points.
     field: u32,
-    /// The field of a point that has its attributes.
+    /// The number of a data point's attributes field.
     attributes: u32,
-    /// The field of a point that has its flags.
+    /// The number of a data point's flags field.
     flags: u32,
     has_temporality: bool,
     write_values: fn(&Message<'_>, &mut Writer<'_>) -> Result,
 }
 
 const SUM: u32 = 7;
-/// The flag of a point that marks the end of its series. Its zeros are no measurements.
+/// The flag of a point that marks the end of its series. The point's zeros are not measurements.
 const NO_RECORDED_VALUE: u64 = 1;
 
 #[rustfmt::skip]
@@ -85,7 +85,7 @@ fn number(point: &Message<'_>, out: &mut Writer<'_>) -> Result {
     Ok(())
 }
 
-/// Writes the count, and those of the named doubles that the point has.
+/// Writes the point's count, and each field in `doubles` (name and number) that is present.
 fn totals(point: &Message<'_>, doubles: &[(&'static str, u32)], out: &mut Writer<'_>) -> Result {
     out.field("count", point.number(4)?);
     for (name, field) in doubles {
@@ -115,7 +115,7 @@ fn histogram(point: &Message<'_>, out: &mut Writer<'_>) -> Result {
     exemplars(point, 8, out)
 }
 
-/// An exemplar that is invalid, or names no trace, is left out.
+/// Writes the point's exemplars, omitting those that are invalid or have no trace id.
 fn exemplars(point: &Message<'_>, field: u32, out: &mut Writer<'_>) -> Result {
     let read = |it: Message<'_>| {
         let id = |field| hex_id(it.bytes(field).ok()?).ok().flatten();

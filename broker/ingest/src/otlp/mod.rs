@@ -8,9 +8,9 @@
 //!     group 1 Scope: 1 name            │ 2 LogRecord…, Span… or Metric…
 //! ```
 //!
-//! A request in JSON is first converted to protobuf, so both encodings give the same records.
-//! `docs/reference/ingest.md` lists the records' fields, and `rejected` says which errors cost one
-//! item and which the request.
+//! A JSON request is first converted to protobuf, so both encodings give the same records.
+//! `docs/reference/ingest.md` lists the records' fields. The module `rejected` explains which
+//! errors reject one item and which fail the request.
 
 mod stored;
 
@@ -48,7 +48,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// What becomes a record.
+    /// The name, for error messages, of this signal's items, each of which becomes a record.
     fn item(self) -> &'static str {
         match self {
             Signal::Logs => "log record",
@@ -64,8 +64,8 @@ pub enum Encoding {
     Json,
 }
 
-/// Adds a record for each item of a request, or else adds the item to `rejected`. Returns false if
-/// an item lacks a time.
+/// Adds a record to `sink` for each item of a request, and counts invalid items in `rejected`.
+/// Returns false if any item lacks a timestamp.
 pub(crate) fn read(
     request: &[u8],
     signal: Signal,
@@ -103,14 +103,14 @@ fn read_groups(request: &[u8], signal: Signal, writer: &mut Writer<'_>) -> Resul
     Ok(())
 }
 
-/// The `google.rpc.Status` in protobuf that an error response carries.
+/// Encodes the protobuf `google.rpc.Status` for an error response.
 pub fn status(message: &str) -> Vec<u8> {
     let mut status = Vec::new();
     wire::put_bytes(&mut status, 2, message.as_bytes());
     status
 }
 
-/// The `google.rpc.RetryInfo` in protobuf that asks a client to wait, in whole seconds.
+/// Encodes a protobuf `google.rpc.RetryInfo` with `delay` truncated to whole seconds.
 pub fn retry_info(delay: Duration) -> Vec<u8> {
     let (mut duration, mut info) = (Vec::new(), Vec::new());
     wire::put_tag(&mut duration, 1, wire::VARINT);

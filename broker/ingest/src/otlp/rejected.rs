@@ -1,8 +1,8 @@
 //! The items of a request that cannot be stored, and the `partial_success` that reports them.
 //!
-//! A value that cannot be stored rejects the log record, span or data point that has it. In a
-//! resource, scope or metric, it rejects all items that share it. The whole request fails only if
-//! it cannot be taken apart into items, or exceeds a limit of requests.
+//! An invalid value rejects the log record, span or data point that contains it. In a resource,
+//! scope or metric, it rejects all items that share the value. The whole request fails only if it
+//! cannot be split into items, or exceeds a request-level limit.
 
 use std::fmt;
 
@@ -15,14 +15,14 @@ use crate::error::{Error, Fault};
 /// The items of a request that were left out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejected {
-    /// Zero if the request has nothing that OTLP knows.
+    /// The number of rejected items. 0 for a warning that the request has no known OTLP field.
     pub items: usize,
-    /// The position of one of them, why it was rejected, and the remedy.
+    /// The error of the first rejected item: its position, the reason, and how to fix it.
     pub cause: Error,
 }
 
 impl Fault {
-    /// Separates the error that rejects items from the one that fails the request.
+    /// Returns an item's error as `Ok(Some(_))`, and one that fails the request as `Err`.
     pub(super) fn split(result: Result<(), Fault>) -> Result<Option<Error>, Error> {
         match result {
             Ok(()) => Ok(None),
@@ -36,9 +36,9 @@ impl Fault {
 /// The part of a request that has an error.
 pub(super) struct Place {
     pub signal: Signal,
-    /// The number of the first item that it affects, from 1.
+    /// The 1-based position of the first affected item.
     pub position: usize,
-    /// The resource, scope or metric, unless the error is in the item itself.
+    /// "resource", "scope" or "metric" if the error is in that shared part. `None` if in the item.
     pub shared: Option<&'static str>,
 }
 
@@ -52,7 +52,7 @@ impl fmt::Display for Place {
 }
 
 impl Rejected {
-    /// Counts items, and keeps the first cause.
+    /// Adds `items` to the count in `all`. Only the first error is kept as the cause.
     pub(super) fn add(all: &mut Option<Rejected>, items: usize, place: &Place, error: &Error) {
         match all {
             _ if items == 0 => {}

@@ -7,7 +7,7 @@ use super::schema::Type;
 use super::wire::{FIXED_64, VARINT, put_bytes, put_tag, put_varint};
 use crate::json::{BASE64, content};
 
-/// Returns `None` if the JSON value is not one of this type.
+/// Appends the JSON `value` as protobuf field `number`. Returns `None` if it is not of type `kind`.
 pub(super) fn put_scalar(out: &mut Vec<u8>, number: u32, kind: Type, value: &str) -> Option<()> {
     let text = content(value);
     let string = || value.starts_with('"').then_some(&*text);
@@ -77,7 +77,7 @@ fn base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok().or_else(url_safe)
 }
 
-/// An id in hexadecimal, or else in base64. An empty one is absent.
+/// Decodes an id of `bytes` bytes from hexadecimal or base64. An empty string means no id.
 fn id(text: &str, bytes: usize) -> Option<Vec<u8>> {
     if text.len() == 2 * bytes {
         let number = u128::from_str_radix(text, 16).ok()?;

@@ -8,22 +8,22 @@ pub(super) type Field = (&'static str, u32, Type);
 
 #[derive(Clone, Copy)]
 pub(super) enum Type {
-    /// A message that contains items, with its name in errors.
+    /// A message that contains items, with the name that error messages use for it.
     Group(&'static str, &'static [Field]),
     /// A log record, span or data point.
     Item(&'static [Field]),
-    /// Messages that are left out if one is invalid, since their item is of use without them.
+    /// A message that is dropped if it is invalid, because its item is still useful without it.
     Optional(&'static [Field]),
     /// Any other message.
     Nested(&'static [Field]),
-    /// An `AnyValue`. It contains itself, which a constant cannot.
+    /// An `AnyValue`. It has its own variant because it is recursive, which a constant cannot be.
     Any,
     Text,
     Base64,
-    /// A trace or span id of so many bytes.
+    /// A trace or span id, with its length in bytes.
     Id(usize),
     Bool,
-    /// An enum, with the last words of its names.
+    /// An enum, with the last word of each value's name, such as `server` for `SPAN_KIND_SERVER`.
     Enum(&'static [&'static str]),
     Severity,
     Int64,
@@ -46,7 +46,7 @@ impl Type {
         }
     }
 
-    /// What a sender must write in JSON.
+    /// Describes the JSON that this type expects, for error messages.
     pub fn expected(self) -> String {
         let text = match self {
             Group(_, fields) | Item(fields) | Optional(fields) | Nested(fields) => {

@@ -1,10 +1,10 @@
-//! Where the flat records go: into the batches of a route, or to a job that reads OTLP from a
+//! The destination of flat records: the batches of an HTTP request, or a job that reads OTLP from a
 //! topic.
 
 use crate::Error;
 use crate::batches::{Batcher, Record};
 
-/// [`Batcher`] describes the methods.
+/// Receives flat records. The methods are documented on [`Batcher`].
 pub(crate) trait Sink {
     fn now_ms(&self) -> i64;
     fn needs_keys(&self) -> bool;

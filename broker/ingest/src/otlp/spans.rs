@@ -1,7 +1,7 @@
-//! A `Span` as a flat record, keyed by its trace id.
+//! Converts a `Span` to a flat record, keyed by its trace id.
 //!
-//! The record's time is the span's end. A span is exported when it ends, so with its start as the
-//! event time, the slowest spans would be the late records.
+//! The record's timestamp is the span's end. A span is exported when it ends, so using its start as
+//! the event time would make the slowest spans late.
 
 use super::wire::Message;
 use super::writer::{Hex, Origin, Writer, hex_id};

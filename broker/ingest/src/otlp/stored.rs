@@ -1,5 +1,5 @@
-//! An export request as the value of a Kafka record, which the Collector's Kafka exporter writes.
-//! No route or header names its signal and its encoding, so they follow from the value.
+//! Reads an export request from a Kafka record's value, as the Collector's Kafka exporter writes
+//! it. No route or header gives the signal and the encoding, so they are detected from the value.
 
 use super::json::{from_json, signal_of_json};
 use super::sink::Sink;
@@ -8,13 +8,13 @@ use super::{Rejected, Signal, read};
 use crate::Error;
 use crate::batches::Record;
 
-/// The flat records of one request, with the keys that the routes give them.
+/// The flat records of one request, with the same keys as over HTTP or gRPC.
 #[derive(Debug, Default)]
 pub struct Flattened {
     pub keys: Vec<Option<Vec<u8>>>,
     pub values: Vec<Vec<u8>>,
     pub rejected: Option<Rejected>,
-    /// False if an item has got the record's timestamp, for lack of a time.
+    /// False if an item had no time and was given the Kafka record's timestamp.
     pub has_times: bool,
 }
 
@@ -25,7 +25,8 @@ struct Collector {
     bytes_max: usize,
 }
 
-/// `None` if the value is no export request. The records may take `bytes_max` together.
+/// Converts an export request to flat records of at most `bytes_max` bytes in total. Returns `None`
+/// if `value` is not an export request.
 pub fn flatten(value: &[u8], timestamp: i64, bytes_max: usize) -> Option<Result<Flattened, Error>> {
     let (mut rejected, converted);
     let (request, signal) = match signal_of_protobuf(value) {
@@ -57,10 +58,12 @@ pub fn flatten(value: &[u8], timestamp: i64, bytes_max: usize) -> Option<Result<
     }))
 }
 
-/// The signals differ only in their items. A log record begins with a time, and the others with
-/// bytes. Of those, only a span has numbers in the fields 7 and 8.
+/// Detects the signal from the first item, since requests differ only in their items. Field 1 is a
+/// time in a log record, and bytes in a span or metric. Of those two, only a span has numbers in
+/// fields 7 and 8.
 fn signal_of_protobuf(value: &[u8]) -> Option<Signal> {
-    // This is the tag of field 1, and also a line feed that JSON may begin with.
+    // A request begins with 0x0a, the tag of field 1. That is also a line feed, with which JSON may
+    // begin, so the value must parse too.
     let request = Message::parse(value)
         .ok()
         .filter(|_| value.starts_with(b"\x0a"))?;
@@ -73,7 +76,7 @@ fn signal_of_protobuf(value: &[u8]) -> Option<Signal> {
     Some(match item.get(1) {
         Some(Value::Bytes(_)) if is_number(7) || is_number(8) => Signal::Traces,
         Some(Value::Bytes(_)) => Signal::Metrics,
-        // A span may lack its trace id. The field 5 is its name, or the body of a log record.
+        // A span without a trace id. Field 5 cannot decide: it is a span's name or a log's body.
         None if is_number(7) && is_number(8) && !is_number(11) => Signal::Traces,
         _ => Signal::Logs,
     })

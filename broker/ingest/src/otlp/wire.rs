@@ -29,12 +29,12 @@ pub(crate) const FIXED_64: u8 = 1;
 pub(crate) const LENGTH: u8 = 2;
 const FIXED_32: u8 = 5;
 
-/// The fields of a message, with their numbers.
+/// An iterator over a message's fields, which yields each field's number and value.
 pub struct Fields<'b>(pub &'b [u8]);
 
 #[derive(Clone, Copy)]
 pub enum Value<'b> {
-    /// Any number, by its bits.
+    /// The raw bits of a varint or fixed-size field.
     Number(u64),
     Bytes(&'b [u8]),
 }
@@ -84,7 +84,7 @@ impl<'b> Iterator for Fields<'b> {
         }
         let field = self.field();
         if field.is_err() {
-            // There is no way to find the next field.
+            // End the iteration, since the next field cannot be located after an error.
             self.0 = &[];
         }
         Some(field)
@@ -94,7 +94,7 @@ impl<'b> Iterator for Fields<'b> {
 /// A message whose fields are well-formed. A field that is absent has protobuf's default.
 pub(crate) struct Message<'b, const FIELDS: usize = 18> {
     bytes: &'b [u8],
-    /// The last value of each field, by number. Higher numbers are not read.
+    /// The last value of each field, indexed by number. Numbers from `FIELDS` on are ignored.
     last: [Option<Value<'b>>; FIELDS],
 }
 
@@ -105,7 +105,8 @@ impl<'b> Message<'b> {
 }
 
 impl<'b, const FIELDS: usize> Message<'b, FIELDS> {
-    /// Most messages are attributes, for which a short table is faster.
+    /// Parses a message, keeping only the fields numbered below `FIELDS`. A small table is faster
+    /// for attributes, which are the most common messages.
     #[inline(always)]
     pub fn parse_below(bytes: &'b [u8]) -> Result<Self> {
         let (mut last, mut fields) = ([None; FIELDS], Fields(bytes));
@@ -134,7 +135,7 @@ impl<'b, const FIELDS: usize> Message<'b, FIELDS> {
         Ok(self.optional(field)?.unwrap_or(0))
     }
 
-    /// A field of the type `sint32`.
+    /// Reads a field of type `sint32`.
     pub fn signed(&self, field: u32) -> Result<i64> {
         self.number(field).map(unzigzag)
     }
@@ -173,7 +174,8 @@ impl<'b, const FIELDS: usize> Message<'b, FIELDS> {
         })
     }
 
-    /// The numbers of a repeated field, packed or not. The caller stops at the first error.
+    /// The values of a repeated numeric field, packed or not. The caller must stop at the first
+    /// error.
     pub fn numbers(&self, field: u32, wire_type: u8) -> impl Iterator<Item = Result<u64>> {
         self.repeated(field).flat_map(move |value| {
             let (single, mut packed) = match value {

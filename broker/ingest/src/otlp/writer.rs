@@ -34,15 +34,16 @@ pub(super) struct Origin<'b> {
     scope_error: Option<Error>,
 }
 
-/// Every value is followed by a comma, which the end of its container replaces.
+/// Writes flat records as JSON. Every value is followed by a comma, and closing a container
+/// replaces the last one.
 pub(super) struct Writer<'w> {
     sink: &'w mut dyn Sink,
     signal: Signal,
     rejected: &'w mut Option<Rejected>,
     out: Vec<u8>,
-    /// The items so far, whether they were stored or rejected.
+    /// The number of items processed so far, whether stored or rejected.
     items: usize,
-    /// False once an item has lacked a time.
+    /// False once an item without a timestamp has been seen.
     pub has_times: bool,
 }
 
@@ -92,7 +93,8 @@ impl<'w> Writer<'w> {
         Ok(())
     }
 
-    /// Adds the record that `write` makes of an item, or else rejects the item.
+    /// Runs `write` to add one item's record. Rejects the item if that fails, or if its resource or
+    /// scope is invalid.
     pub fn item(
         &mut self,
         origin: &Origin<'_>,
@@ -306,16 +308,16 @@ impl<'w> Writer<'w> {
     }
 }
 
-/// Record keys contain this hash, so it must not change between releases.
+/// Hashes bytes. Record keys contain the result, so it must not change between releases.
 pub(crate) fn hash_of(bytes: &[u8]) -> u64 {
-    // A checksum is linear, so sums of checksums would collide. The rest is SplitMix64's finaliser.
+    // Mix the CRC with SplitMix64's finaliser: a CRC is linear, so sums of CRCs would collide.
     let mut hash = checksum(CrcAlgorithm::Crc64Nvme, bytes);
     hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^ hash >> 31
 }
 
-/// The digits of an id, and their number.
+/// An id in hexadecimal: a buffer of digits, and how many of them are used.
 pub(super) struct Hex([u8; 32], usize);
 
 impl Hex {

@@ -1,8 +1,8 @@
 //! Converts a native histogram to the fields of an OTLP point.
 //!
-//! Prometheus sends spans of buckets with gaps between them, and integer counts as the differences
-//! from their predecessors. OTLP has one array of absolute counts. Prometheus' bucket `i` ends at
-//! `base^i`, where OTLP's bucket `i` begins. Custom buckets become explicit bounds.
+//! Prometheus sends spans of buckets with gaps between them, and each integer count as a delta from
+//! the previous one. OTLP has one array of absolute counts. Prometheus' bucket `i` ends at
+//! `base^i`, whereas OTLP's bucket `i` begins there. Custom buckets become explicit bounds.
 
 use serde::Serialize;
 
@@ -10,23 +10,23 @@ use super::writer::{close, put_field, put_number};
 use crate::error::Fault;
 use crate::otlp::wire::{FIXED_64, Message, VARINT, unzigzag};
 
-/// The most buckets on one side of zero, with the empty ones in gaps. An exponential histogram
-/// with more gets a lower scale. At scale 0, all doubles fit.
+/// The maximum number of buckets on one side of zero, including empty ones in gaps. An exponential
+/// histogram with more is reduced to a lower scale. At scale 0, all doubles fit.
 pub(super) const BUCKETS_MAX: i64 = 4096;
-/// No double is further from 1 than so many powers of two.
+/// An upper bound on the absolute binary exponent of any double.
 const EXPONENT_MAX: i64 = 1100;
-/// As in Prometheus, the higher schemas, which are reserved, are reduced to this one.
+/// The highest scale. As in Prometheus, higher schemas, which are reserved, are reduced to it.
 const SCALE_MAX: i64 = 8;
 const CUSTOM_BUCKETS: i64 = -53;
 const GAUGE_HINT: u64 = 3;
 
-/// The fields of `Histogram`. Each count is followed by its form for float histograms.
+/// The field numbers of `Histogram`. The float variant of each count has the next number.
 const COUNT: u32 = 1;
 pub(super) const SUM: u32 = 3;
 const SCHEMA: u32 = 4;
 const ZERO_THRESHOLD: u32 = 5;
 const ZERO_COUNT: u32 = 6;
-/// Spans are followed by their deltas and then by their float counts.
+/// The two field numbers after a spans field hold its integer deltas and its float counts.
 const NEGATIVE_SPANS: u32 = 8;
 const POSITIVE_SPANS: u32 = 11;
 const RESET_HINT: u32 = 14;
@@ -34,7 +34,7 @@ const CUSTOM_VALUES: u32 = 16;
 
 /// A count of an integer histogram, or of a float histogram such as a recording rule's result.
 trait Count: Copy + Default + Serialize {
-    /// The count in `field`, or in the next field if it is a float.
+    /// Reads a count: an integer from `field`, or a float from `field + 1`.
     fn of(histogram: &Message<'_>, field: u32) -> Result<Self, Fault>;
     fn of_buckets(histogram: &Message<'_>, spans: u32)
     -> impl Iterator<Item = Result<Self, Fault>>;
@@ -61,7 +61,7 @@ impl Count for u64 {
         self.checked_add(other).ok_or_else(invalid_count)
     }
 
-    /// An observation of NaN is in no bucket.
+    /// The sum may be lower if NaN was observed, because NaN is counted in no bucket.
     fn agrees_with(self, count: u64, has_nan: bool) -> bool {
         self == count || has_nan && self < count
     }
@@ -81,7 +81,7 @@ impl Count for f64 {
         float_count(self + other)
     }
 
-    /// Floats are rounded.
+    /// Always true, because rounding errors prevent an exact comparison of float counts.
     fn agrees_with(self, _: f64, _: bool) -> bool {
         true
     }
@@ -143,7 +143,7 @@ fn put_counts<C: Count>(histogram: &Message<'_>, out: &mut Vec<u8>) -> Result<()
     }
 }
 
-/// Returns the sum of the buckets.
+/// Writes the bounds and counts of custom buckets. Returns the sum of the counts.
 fn put_custom<C: Count>(histogram: &Message<'_>, out: &mut Vec<u8>) -> Result<C, Fault> {
     out.extend_from_slice(b"\"bounds\":[");
     let (mut previous, mut last) = (f64::NEG_INFINITY, 0);
@@ -164,7 +164,7 @@ fn put_custom<C: Count>(histogram: &Message<'_>, out: &mut Vec<u8>) -> Result<C,
     put_buckets(histogram, POSITIVE_SPANS, last + 1, |index| index, out)
 }
 
-/// Returns the sum of the buckets, with that of zero.
+/// Writes exponential buckets. Returns the sum of their counts, including the zero bucket.
 fn put_exponential<C: Count>(
     histogram: &Message<'_>,
     schema: i64,
@@ -172,7 +172,7 @@ fn put_exponential<C: Count>(
 ) -> Result<C, Fault> {
     let positive = extent(histogram, POSITIVE_SPANS, schema)?;
     let negative = extent(histogram, NEGATIVE_SPANS, schema)?;
-    // Each step down in scale merges pairs of buckets.
+    // The bucket count after lowering the scale by `steps`. Each step merges pairs of buckets.
     let length = |extent: Option<(i64, i64)>, steps: i64| {
         extent.map_or(0, |(first, last)| (last >> steps) - (first >> steps) + 1)
     };
@@ -205,7 +205,7 @@ fn put_exponential<C: Count>(
     Ok(total)
 }
 
-/// The first and the last bucket of the spans, by OTLP's indexes.
+/// The OTLP indexes of the first and the last bucket in the spans. `None` without buckets.
 fn extent(histogram: &Message<'_>, spans: u32, schema: i64) -> Result<Option<(i64, i64)>, Fault> {
     let (index_max, mut extent) = (EXPONENT_MAX << schema.max(0), None);
     for_each_span(histogram, spans, |start, end| {
@@ -240,7 +240,8 @@ fn for_each_span(
     Ok(())
 }
 
-/// Writes `length` counts. `place` maps Prometheus' index to one of them. Returns their sum.
+/// Writes an array of `length` bucket counts and returns their sum. `place` maps a Prometheus
+/// bucket index to a position in the array.
 fn put_buckets<C: Count>(
     histogram: &Message<'_>,
     spans: u32,

@@ -1,6 +1,7 @@
 //! Prometheus' remote write 1.0 and 2.0, as one record per sample in the shape of an OTLP point.
 //!
-//! The numbers are those of the protobuf fields. In 2.0, a string is an index into the symbols.
+//! The diagram shows the protobuf field numbers. In 2.0, each string is an index into the request's
+//! symbol table.
 //!
 //! ```text
 //! 1.0 request  1 series… │ 3 metadata…
@@ -48,7 +49,7 @@ pub struct Accepted {
 const SYMBOL: u32 = 4;
 
 impl Version {
-    /// The field of a request that has its series. The other version does not use that number.
+    /// The number of the request's series field. The other version does not use that number.
     fn series_field(self) -> u32 {
         match self {
             Version::V1 => 1,
@@ -100,7 +101,8 @@ fn read_series(
     Ok(writer.finish())
 }
 
-/// The table takes up to eight times the bytes of its symbols, so it counts towards the limit.
+/// Reads the symbol table of a 2.0 request. The table takes up to eight times the bytes of its
+/// symbols, so it counts towards the request's size limit.
 fn symbols<'b>(request: &'b [u8], batcher: &mut Batcher<'_>) -> Result<Vec<&'b [u8]>, Fault> {
     let fields = || Fields(request).flatten().filter(|field| field.0 == SYMBOL);
     let count = fields().count();

@@ -6,7 +6,7 @@ use crate::otlp::wire::{Fields, Malformed, Message, Value};
 
 pub(super) const LABELS_MAX: usize = 1024;
 pub(super) const NAME: &[u8] = b"__name__";
-/// An error quotes so much of a name.
+/// The maximum length of a name that is quoted in an error message.
 const QUOTED_BYTES_MAX: usize = 200;
 const SAMPLE: u32 = 2;
 
@@ -28,7 +28,7 @@ pub(super) enum Type {
     Unknown,
     Gauge,
     Counter,
-    /// The `_sum` of a histogram or summary, which negative observations lower.
+    /// The `_sum` of a histogram or summary. Negative observations can decrease it.
     Sum,
 }
 
@@ -37,7 +37,7 @@ pub(super) enum Point<'b> {
     Histogram(&'b [u8]),
 }
 
-/// One value serves all series of a request, which thus share the memory for labels.
+/// A parsed series. One instance is reused for a whole request, to reuse its label buffer.
 pub(super) struct Series<'b> {
     version: Version,
     pub labels: Vec<Label<'b>>,
@@ -47,7 +47,7 @@ pub(super) struct Series<'b> {
     pub unit: &'b [u8],
     /// Drafts of 2.0 before rc.4 have the start time here, and not in each sample.
     pub start_ms: i64,
-    /// The fields from the first sample or histogram on.
+    /// The encoded message, starting at its first sample or histogram field.
     from_first_point: &'b [u8],
     pub point_count: usize,
     pub exemplar_count: usize,
@@ -130,7 +130,8 @@ impl<'b> Series<'b> {
         Ok(())
     }
 
-    /// References are names and values in turn. `name` holds one that awaits its value.
+    /// Adds one entry of `labels_refs`, in which names and values alternate. `name` holds a name
+    /// whose value has not been read yet.
     fn add_reference(&mut self, index: u64, symbols: &[&'b [u8]], name: &mut Option<&'b [u8]>) {
         let symbol = self.symbol(index, symbols);
         match name.take() {
@@ -147,7 +148,7 @@ impl<'b> Series<'b> {
         symbol.copied().unwrap_or_default()
     }
 
-    /// As in Prometheus, a label with an empty value is absent.
+    /// Adds a label, unless its value is empty: Prometheus treats such a label as absent.
     fn add_label(&mut self, label: Label<'b>) {
         if label.1.is_empty() {
             return;
@@ -192,13 +193,13 @@ impl<'b> Series<'b> {
         }
     }
 
-    /// The value of a label, or else an empty one.
+    /// The value of a label, or an empty slice if the label is missing.
     pub fn label(&self, name: &[u8]) -> &'b [u8] {
         let found = self.labels.iter().find(|label| label.0 == name);
         found.map_or(&[], |label| label.1)
     }
 
-    /// The metadata has the type of the metric family, whose series differ by their suffix.
+    /// The type of this series' samples, from the metric family's type and the name's suffix.
     pub fn sample_type(&self) -> Type {
         let ends_with = |suffix: &[u8]| self.label(NAME).ends_with(suffix);
         match self.metric_type {
@@ -235,7 +236,7 @@ fn label(message: &[u8]) -> Result<Label<'_>, Malformed> {
     Ok(label)
 }
 
-/// The beginning of a sender's text, for an error message.
+/// Truncates and quotes client-supplied text for an error message.
 pub(super) fn quoted(text: &[u8]) -> String {
     let beginning = text.get(..QUOTED_BYTES_MAX).unwrap_or(text);
     format!("{:?}", String::from_utf8_lossy(beginning))

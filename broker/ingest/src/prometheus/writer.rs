@@ -18,7 +18,7 @@ use crate::otlp::{Rejected, hash_of};
 
 /// The NaN that marks the end of a series. Its record has no value.
 const STALE_MARKER: u64 = 0x7ff0_0000_0000_0002;
-/// What a rejection counts towards the limit of the request, besides its text.
+/// The bytes that each rejection counts towards the request's size limit, besides its text.
 const REJECTION_BYTES: usize = 64;
 
 pub(super) struct Writer<'w, 'd> {
@@ -114,7 +114,8 @@ impl<'w, 'd> Writer<'w, 'd> {
             put_string(out, value, b',')?;
         }
         out.pop_if(|last| *last == b',');
-        // Keys decide partitions and name the series in jobs, so this must not change.
+        // This hash must never change: it is part of the record key, which determines the partition
+        // and identifies the series in jobs.
         let hash = hash_of(&out[attributes_at..]);
         out.extend_from_slice(b"},\"resource\":{},");
 
@@ -165,10 +166,10 @@ impl<'w, 'd> Writer<'w, 'd> {
         Ok(())
     }
 
-    /// A start time of 0 is unknown.
+    /// Writes the `start_time` and `time` fields. A start time of 0 is unknown, and is omitted.
     fn times(&mut self, time_ms: i64, start_ms: i64) -> Result<(), Fault> {
         if start_ms != 0 {
-            // The specification spells a start at the epoch as 1 or -1.
+            // The specification encodes a start at the Unix epoch as 1 or -1, so clamp to 0.
             self.start_time.put(start_ms.max(0), &mut self.out)?;
         }
         self.time.put(time_ms, &mut self.out)
@@ -184,7 +185,7 @@ impl<'w, 'd> Writer<'w, 'd> {
     }
 }
 
-/// A field with a time, which is formatted once for all the samples of a scrape.
+/// Caches a formatted JSON time field, since all samples of a scrape have the same time.
 struct TimeText {
     name: &'static str,
     ms: Option<i64>,
@@ -223,7 +224,7 @@ impl TimeText {
 }
 
 fn put_string(out: &mut Vec<u8>, text: &[u8], separator: u8) -> Result<(), Fault> {
-    // Most labels are too short for vector instructions.
+    // Use a lookup table, since most labels are too short to benefit from SIMD.
     const IS_PLAIN: [bool; 256] = {
         let (mut table, mut byte) = ([false; 256], b' ');
         while byte <= b'~' {
@@ -238,7 +239,7 @@ fn put_string(out: &mut Vec<u8>, text: &[u8], separator: u8) -> Result<(), Fault
         out.extend_from_slice(&[b'"', separator]);
         return Ok(());
     }
-    // Replacing invalid bytes could make one series of two.
+    // Reject invalid UTF-8, since a lossy conversion could merge two distinct series.
     let invalid = |_| Fault::invalid_item(format!("has {}, which is not UTF-8", quoted(text)));
     drop(serde_json::to_writer(
         &mut *out,
@@ -261,7 +262,7 @@ pub(super) fn put_field(out: &mut Vec<u8>, name: &str, number: impl serde::Seria
     put_number(out, number);
 }
 
-/// Replaces the comma after the last value of a container.
+/// Closes a JSON object or array: removes the trailing comma and appends `end`.
 pub(super) fn close(out: &mut Vec<u8>, end: &[u8]) {
     out.pop_if(|last| *last == b',');
     out.extend_from_slice(end);

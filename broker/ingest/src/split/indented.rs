@@ -1,7 +1,7 @@
 //! Joins the lines of a JSON value, and splits an array of objects, with the results of
 //! `json_lines`. Only one element is in memory at a time, unless the array is one line.
 //!
-//! A line that is a value by itself stays as it is, valid or not.
+//! A line that is a whole value by itself is emitted unchanged, even if it is invalid.
 
 use serde::de::IgnoredAny;
 
@@ -15,11 +15,13 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 #[derive(Debug, Default)]
 pub(super) struct Indented {
     place: Place,
-    /// A value that has begun.
+    /// The buffered lines and scanner state of a value that has not ended yet.
     open: Option<(Held, Brackets)>,
-    /// The first line, if it is an array, and blank lines. It is split if nothing else follows.
+    /// The first line, if it is an array, and any blank lines after it. The array is split into its
+    /// elements if no other line follows.
     only_array: Option<Held>,
-    /// True once a line has been a record. Arrays are then not split, and nothing is an error.
+    /// True once a plain line was emitted as a record. From then on, arrays are not split and
+    /// invalid JSON is not an error.
     has_lines: bool,
     /// True once the input is known to be indented JSON.
     is_indented: bool,
@@ -29,23 +31,23 @@ pub(super) struct Indented {
 enum Place {
     #[default]
     Outside,
-    /// After the `[` on this line, before the first element.
+    /// Before the first element of an array. Holds the line number of its `[`.
     Opened(u64),
-    /// Among the objects of the array that begins on this line.
+    /// Inside an array of objects. Holds the line number of its `[`.
     Elements(u64),
 }
 
-/// Finds the end of a value. It notices early what is no JSON, so that few lines are held.
+/// Finds the end of a JSON value. Rejects non-JSON early, so that few lines are buffered.
 #[derive(Clone, Copy, Debug, Default)]
 struct Brackets {
     depth: usize,
-    /// The last byte outside of strings that is no white space.
+    /// The last non-whitespace byte outside a string.
     previous: Option<u8>,
 }
 
 enum Scanned<'l> {
     Open,
-    /// The end of the value, and the rest of the line.
+    /// The value has ended. Holds its last part and the rest of the line.
     Closed(&'l [u8], &'l [u8]),
     Invalid,
 }
@@ -72,9 +74,9 @@ impl Indented {
         Ok(())
     }
 
-    /// Reads a line between values. This and the next two return what is left to read of it.
+    /// Reads a line outside any value. Like `element` and `resume`, returns its unread rest.
     fn begin<'l>(&mut self, line: &'l [u8], number: u64, emit: &mut Emit<'_>) -> Option<&'l [u8]> {
-        // Files that are joined with `cat` keep their byte order marks.
+        // Strip a byte order mark on any line, since files joined with `cat` keep theirs.
         let text = line
             .strip_prefix(BYTE_ORDER_MARK)
             .unwrap_or(line)
@@ -126,7 +128,7 @@ impl Indented {
             }
             ([b'{', ..], _) => self.place = Place::Elements(opened),
             (_, Place::Opened(_)) => {
-                // An array of other values is one record.
+                // The array does not start with an object, so treat all of it as one record.
                 let (mut held, mut brackets) = (Held::new(b"[", opened), Brackets::default());
                 brackets.scan(b"[");
                 (opened + 1..number).for_each(|_| held.add(b""));
@@ -201,7 +203,8 @@ impl Indented {
         }
     }
 
-    /// Leaves lines that are no JSON to [`Indented::release`].
+    /// Ends the input, and fails if indented JSON is truncated. Buffered lines that are not JSON
+    /// are left for [`Indented::release`].
     pub fn finish(&mut self, emit: &mut Emit<'_>) -> Result<(), Error> {
         if let Some(held) = &self.only_array
             && let Some(array) = valid(held.text.trim_ascii())

@@ -16,10 +16,10 @@ pub(crate) use quoted::Quoted;
 
 use crate::Error;
 
-/// Receives a record, and the numbers of its lines.
+/// A callback that receives each record and its range of line numbers.
 pub type Emit<'e> = dyn FnMut(&[u8], RangeInclusive<u64>) + 'e;
 
-/// Splits one input, whose first line that is not blank decides whether it is JSON.
+/// Splits one input into records. Its first non-blank line determines whether it is JSON.
 #[derive(Debug, Default)]
 pub struct Splitter {
     lines: u64,
@@ -36,7 +36,7 @@ enum Kind {
 }
 
 impl Splitter {
-    /// Makes a record of each line, whatever it holds.
+    /// Creates a splitter that emits each line as a record, regardless of its contents.
     pub fn by_line() -> Splitter {
         Splitter {
             lines: 0,
@@ -49,7 +49,8 @@ impl Splitter {
         self.lines += 1;
         if let (Kind::Undecided, text @ [_, ..]) = (&self.kind, line.trim_ascii_start()) {
             self.kind = match text {
-                // A column such as `[Id]`, or a level such as `[INFO]`.
+                // Not a JSON array, but a column name such as `[Id]` or a log level such as
+                // `[INFO]`.
                 [b'[', next, ..] if next.is_ascii_alphabetic() => Kind::Text(Quoted::default()),
                 [b'{' | b'[', ..] => Kind::Json(Indented::default()),
                 _ => Kind::Text(Quoted::default()),
@@ -91,7 +92,7 @@ impl Splitter {
     }
 }
 
-/// Consecutive lines, with LF between them.
+/// A buffer of consecutive lines, joined with LF.
 #[derive(Debug)]
 struct Held {
     text: Vec<u8>,

@@ -5,16 +5,17 @@
 //! second line",4           second line",n=1i
 //! ```
 //!
-//! The format is not declared, so the lines must be strictly valid together, and must have the
-//! shape of the input's previous or first record, if there is one. A dialect in which those two
-//! have the same shape takes precedence, since cells may contain the delimiters of other dialects.
+//! The format is not declared, so lines are joined only if the result is strictly valid and has the
+//! same dialect and delimiter count as the input's first or previous record, if any. A dialect in
+//! which those two records agree takes precedence, since cells may contain the delimiters of other
+//! dialects.
 
 use std::cell::OnceCell;
 
 use super::{Emit, Held};
 use crate::csv::{self, Malformed};
 
-/// A quote that is still open after so many lines or bytes is a stray one.
+/// A quote that is still open after this many lines or bytes is treated as a stray quote.
 pub(super) const LINES_MAX: u64 = 10_000;
 const BYTES_MAX: usize = 1 << 20;
 
@@ -31,15 +32,15 @@ pub(crate) struct Quoted {
     /// The first and the latest record that is neither blank nor a comment.
     first: Option<Example>,
     previous: Example,
-    /// With the readings in which a quote is open at the end of the held lines.
+    /// The buffered lines, and the parse state of each dialect in which a quote is still open.
     held: Option<(Held, Vec<Reading>)>,
 }
 
-/// An earlier record.
+/// An earlier record, against which the shape of a multi-line record is checked.
 #[derive(Debug, Default)]
 struct Example {
     text: Vec<u8>,
-    /// The readings in which the text is valid.
+    /// The parse result for each dialect in which `text` is a valid record.
     readings: OnceCell<Vec<Reading>>,
 }
 
@@ -49,11 +50,11 @@ enum Dialect {
     LineProtocol,
 }
 
-/// A record so far, in one dialect.
+/// The parse state of a possibly incomplete record in one dialect.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     dialect: Dialect,
-    /// The delimiters between CSV cells.
+    /// The number of CSV delimiters found so far.
     delimiters: usize,
     is_open: bool,
 }
@@ -110,10 +111,11 @@ impl Quoted {
         }
     }
 
-    /// The readings in which a line begins a record of several lines.
+    /// Returns the parse state for each dialect in which `line` starts a multi-line record.
     fn open_readings(&self, line: &[u8]) -> Vec<Reading> {
         let mut readings = Vec::from_iter(DIALECTS.iter().filter_map(|it| Reading::of(*it, line)));
-        // Below a CSV header, `#` may begin a cell, such as an order number. Else it is a comment.
+        // A leading `#` starts a comment, except after a CSV header, where it may start a cell such
+        // as an order number.
         if line.starts_with(b"#") {
             readings.retain(|it| self.first.is_some() && it.dialect != Dialect::LineProtocol);
         }
@@ -127,7 +129,7 @@ impl Quoted {
         readings
     }
 
-    /// The earlier records that are valid in a dialect.
+    /// The parse results of the first and the previous record, if they are valid in `dialect`.
     fn others(&self, dialect: Dialect) -> impl Iterator<Item = &Reading> {
         let readings = self
             .first
@@ -153,7 +155,8 @@ impl Quoted {
         reading.is_record() && (self.first.is_none() || self.others(reading.dialect).any(is_alike))
     }
 
-    /// True if the first and the previous record have one shape, and the reading has or can get it.
+    /// True if the first and the previous record have the same delimiter count, and `reading` has
+    /// that count or can still reach it.
     fn is_like_both(&self, reading: &Reading) -> bool {
         let mut shapes = self.others(reading.dialect).map(|it| it.delimiters);
         match (shapes.next(), shapes.next()) {
@@ -166,7 +169,7 @@ impl Quoted {
 }
 
 impl Reading {
-    /// `None` if the text does not begin a record of the dialect.
+    /// Parses the start of a record. Returns `None` if it is invalid in `dialect`.
     fn of(dialect: Dialect, text: &[u8]) -> Option<Reading> {
         let start = Reading {
             dialect,
@@ -176,7 +179,7 @@ impl Reading {
         start.after(text)
     }
 
-    /// `None` if the line does not continue the record.
+    /// Parses the record's next line. Returns `None` if it is not a valid continuation.
     fn after(mut self, line: &[u8]) -> Option<Reading> {
         self.is_open = match self.dialect {
             Dialect::Csv(delimiter) => self.read_cells(line, delimiter)?,
@@ -186,14 +189,15 @@ impl Reading {
         Some(self)
     }
 
-    /// A single CSV cell is none, since prose has quotations of several lines too.
+    /// True if the record is complete. A single CSV cell does not count, since prose can contain
+    /// multi-line quotations too.
     fn is_record(&self) -> bool {
         !self.is_open && (self.delimiters > 0 || matches!(self.dialect, Dialect::LineProtocol))
     }
 
-    /// Returns whether a quote is open at the end.
+    /// Parses a CSV line. Returns whether it ends inside quotes, or `None` if it is malformed.
     fn read_cells(&mut self, line: &[u8], delimiter: u8) -> Option<bool> {
-        // The rest of an open cell reads like a cell of its own.
+        // Prepend a quote, so that the rest of an open cell parses as a new quoted cell.
         let continued = self.is_open.then(|| [b"\"", line].concat());
         let mut rest = continued.as_deref().unwrap_or(line);
         loop {
@@ -208,7 +212,8 @@ impl Reading {
     }
 }
 
-/// The fields of a point. The `=` in `level=info text="…` shows that the line is logfmt instead.
+/// Skips a point's measurement and tags, and returns its fields. Returns `None` for logfmt such as
+/// `level=info text="…`, whose first word contains `=`.
 fn after_tags(line: &[u8]) -> Option<&[u8]> {
     let rest = from_unescaped(line, b", =");
     if rest.len() == line.len() || rest.starts_with(b"=") {
@@ -217,7 +222,7 @@ fn after_tags(line: &[u8]) -> Option<&[u8]> {
     from_unescaped(rest, b" ").strip_prefix(b" ")
 }
 
-/// Returns whether a string is open at the end.
+/// Parses a point's fields. Returns whether they end inside a string, or `None` if invalid.
 fn read_fields(mut rest: &[u8], mut is_open: bool) -> Option<bool> {
     loop {
         if !is_open {
@@ -249,8 +254,8 @@ fn from(text: &[u8], is_wanted: impl Fn(u8) -> bool) -> &[u8] {
     at.and_then(|at| text.get(at..)).unwrap_or_default()
 }
 
-/// The text from the first of these bytes that no backslash escapes. Only in a string, which ends
-/// with a quote, does a backslash escape another.
+/// The text starting at the first unescaped byte that is in `wanted`. A backslash escapes another
+/// backslash only inside a string, that is, if `wanted` is a quote.
 fn from_unescaped<'t>(mut text: &'t [u8], wanted: &[u8]) -> &'t [u8] {
     loop {
         text = match text {

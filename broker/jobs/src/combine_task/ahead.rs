@@ -1,9 +1,9 @@
-//! Decides which splits of a backlog other threads [read ahead](super::read_ahead), and
-//! takes their results.
+//! Decides which splits of a backlog to [read ahead](super::read_ahead) on other threads, and
+//! collects the results.
 //!
-//! A partition has a backlog if a full chunk ends before the log does, so a job that keeps up with
-//! its stream reads by itself. Splits are pre-aggregated while that saves work. Otherwise they
-//! are only decoded, which is right for any job.
+//! A partition has a backlog if a full-size chunk ends before the log does, so a job that keeps up
+//! never reads ahead. Splits are pre-aggregated as long as that saves work. Otherwise they are only
+//! decoded, which is valid for any job.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use crate::partitions::log::{Chunk, JobLog, LogError};
 use crate::source::losses::Exposure;
 use crate::source::shared_reads::{Backlog, JobColumns};
 
-/// After a pre-aggregate that has not saved work, splits are only decoded for this long.
+/// How long pre-aggregation is suspended after an attempt that saved no work.
 const REST: Duration = Duration::from_secs(1);
-/// Splits are dropped if the job takes none of them for this long. They keep memory and files.
+/// Splits that stay unused for this long are dropped, to release their memory and files.
 const UNUSED_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -29,18 +29,18 @@ pub(super) struct ReadAhead {
     partitions: BTreeMap<i32, Partition>,
     /// Set while the job reads a backlog, with the time of its last read.
     backlog: Option<(Backlog, Instant)>,
-    /// The memory of a recent chunk.
+    /// The size in memory of a recently read chunk.
     chunk_bytes: usize,
-    /// True if the last pre-aggregate has saved work. Until then there is one at a time.
+    /// True if the last pre-aggregate saved work. While false, only one runs at a time.
     has_gained: bool,
     rests_until: Option<Instant>,
 }
 
 /// A source partition with a backlog.
 struct Partition {
-    /// The first offset that the combine task has not taken.
+    /// The first offset that the combine task has not consumed.
     offset: i64,
-    /// With the time at which they were begun, or one of them was taken.
+    /// The splits being read ahead, and when they were started or last consumed from.
     splits: Option<(Splits, Instant)>,
 }
 
@@ -59,7 +59,7 @@ impl ReadAhead {
         self.partitions.contains_key(&source)
     }
 
-    /// Call this now and then.
+    /// Drops read-ahead state that was unused for `UNUSED_TIME_MAX`. Call this periodically.
     pub fn expire(&mut self) {
         let is_old = |at: &Instant| at.elapsed() >= UNUSED_TIME_MAX;
         self.backlog.take_if(|(_, at)| is_old(at));
@@ -69,7 +69,7 @@ impl ReadAhead {
         });
     }
 
-    /// Takes the split at an offset, if there is one and it is wanted.
+    /// Removes and returns the split that starts at `offset`, if `is_wanted` accepts it.
     async fn take(
         &mut self,
         (source, offset): (i32, i64),
@@ -82,7 +82,7 @@ impl ReadAhead {
         if partition.offset == offset {
             first = Some(splits.first().await);
         }
-        // Deleted records must not come back.
+        // Also discard the splits if their records were deleted after they were read.
         let Some(first) = first.filter(|it| it.is_some() && offset >= log.start_offset()) else {
             self.partitions.remove(&source);
             return None;
@@ -93,8 +93,8 @@ impl ReadAhead {
 }
 
 impl Running<'_> {
-    /// Adds the pre-aggregate of a partition's next records. Returns false if they are still to be
-    /// read.
+    /// Adds a read-ahead pre-aggregate of the partition's next records to the combiner. Returns
+    /// false if the caller must read those records itself.
     pub(super) async fn add_pre_aggregate_ahead(
         &mut self,
         log: &dyn JobLog,
@@ -110,11 +110,12 @@ impl Running<'_> {
         let Some(Split::PreAggregated(pre_aggregated)) = taken else {
             return Ok(false);
         };
-        // Partitions take turns chunk by chunk. Longer turns would change which records are late.
+        // Partitions are normally interleaved chunk by chunk. With several partitions, reject a
+        // multi-chunk pre-aggregate with leftovers, as it could change which records are late.
         let is_aligned = pre_aggregated.chunks == 1 || self.task.sources.len() == 1;
         let is_fit = is_aligned || !pre_aggregated.pre_aggregate.has_leftovers();
         let saves_work = pre_aggregated.pre_aggregate.saves_work();
-        // A record with an unknown schema is read here; see `has_doubtful_dead_letters`.
+        // Look up unknown schema ids again for leftovers; see `has_doubtful_dead_letters`.
         self.task.plan.schemas.forget_unknown();
         let is_taken = is_fit
             && (self.combiner)
@@ -131,7 +132,7 @@ impl Running<'_> {
         Ok(is_taken)
     }
 
-    /// Like `Readers::read`, but takes a chunk that was read ahead.
+    /// Like `Readers::read`, but uses a chunk that was read ahead if there is one.
     pub(super) async fn read_chunk(
         &mut self,
         log: &dyn JobLog,
@@ -155,8 +156,8 @@ impl Running<'_> {
         Ok(read)
     }
 
-    /// Starts as many splits as the job may have. `more_from` is the offset of the backlog that
-    /// is left in the partition which was just read.
+    /// Starts read-ahead splits, up to the job's quota. `more_from` is the offset at which the
+    /// backlog of `source` continues, if it has one.
     fn read_ahead(&mut self, source: i32, more_from: Option<i64>) {
         let is_remote = self.delegation.has_worker(source) && self.combiner.may_delegate(source);
         let ahead = &mut self.ahead;
@@ -175,7 +176,7 @@ impl Running<'_> {
         ahead.backlog = Some((backlog, Instant::now()));
         let begun: usize = ahead.partitions.values().map(Partition::count).sum();
         for _ in begun..share.splits {
-            // The partition that was just read has its next turn last.
+            // Prefer partitions with fewer splits. On a tie, `source` is last: it was just read.
             let rank = |(at, it): (&i32, &Partition)| (it.count(), *at == source);
             let partitions = self.ahead.partitions.iter();
             let least = partitions.clone().map(rank).min();
@@ -206,7 +207,7 @@ impl Running<'_> {
         Some(())
     }
 
-    /// `None` if the next split of a partition is only to be decoded.
+    /// The options to pre-aggregate a partition's next split, or `None` to only decode it.
     fn options(&self, source: i32, pre_aggregate_chunks: usize) -> Option<PreAggregateOptions> {
         let ahead = &self.ahead;
         let mut begun = ahead.partitions.values().filter_map(Partition::splits);
@@ -216,7 +217,7 @@ impl Running<'_> {
             return None;
         }
         let pre_aggregates = self.combiner.pre_aggregates(source);
-        // A pre-aggregate of many chunks keeps more windows open at once.
+        // Not near a state limit: a multi-chunk pre-aggregate keeps more windows open at once.
         if pre_aggregates && self.may_reach_limit() {
             return None;
         }

@@ -1,4 +1,5 @@
-//! Stops combine while any stage of the job is behind. `merge/throttle` stops the earlier stages.
+//! Backpressure for combine: pauses it while any merge stage lags. `merge/throttle` does the same
+//! for the earlier merge stages.
 
 use std::sync::atomic::Ordering;
 
@@ -8,9 +9,10 @@ use crate::status::progress::Cursor;
 
 /// Reading pauses while a merge task is this many internal records behind.
 const MERGE_LAG_MAX: i64 = 8192;
-/// The same while the internal logs on this broker are past their limit.
+/// Replaces `MERGE_LAG_MAX` while this broker's internal logs exceed their size limit.
 const MERGE_LAG_MAX_IF_FULL: i64 = 64;
-/// The same while a task holds this many bytes of rows that wait for its slower senders.
+/// Reading also pauses while a merge task buffers this many bytes of rows to wait for its slower
+/// senders.
 const EXCHANGE_BYTES_MAX: usize = 32 << 20;
 
 impl CombineTask {
@@ -39,7 +41,7 @@ impl CombineTask {
                 merges.any(|merge| merge.progress.exchange_bytes > EXCHANGE_BYTES_MAX)
             })
         };
-        // Once all logs are applied, only combine's next batches can release the waiting rows.
+        // Buffered rows count only while there is lag: after that, only combine can release them.
         lag > Some(MERGE_LAG_MAX)
             || lag > Some(MERGE_LAG_MAX_IF_FULL) && measure_logs(&*self.job.cluster, (self.clock)())
             || lag > Some(0) && !self.later.is_empty() && holds_rows()

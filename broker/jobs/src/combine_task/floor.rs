@@ -1,11 +1,11 @@
-//! Raises the floor of a job whose results late records revise.
+//! Raises the floor (the time up to which results are final) if late records revise results.
 
 use streamgauge_catalog::version::{Begin, Position, Version};
 
 use super::Running;
 
 impl Running<'_> {
-    /// Call this before a flush.
+    /// Raises the combiner's floor to the time that merge requests. Call this before a flush.
     pub(super) fn follow_floor(&mut self) {
         if !self.task.plan.has_floor() {
             return;
@@ -28,7 +28,8 @@ impl Running<'_> {
         {
             self.combiner.raise_floor(self.combiner.watermark());
         }
-        // The version lacks the earlier records, so one late record would replace a whole result.
+        // A version that skipped earlier records starts with its floor at the watermark. Otherwise
+        // one late record would replace a complete result.
         let skips_records = match &self.task.spec.version.begin {
             Begin::Reset(position) => *position == Position::Latest,
             Begin::Cut(cut) => cut.close_ms.is_some(),

@@ -15,14 +15,14 @@ use crate::partitions::log::{JobLog, LogError};
 use crate::source::scan_splits::read_split;
 use crate::source::{remote_store, schemas};
 
-/// The size of a split. A time scan keeps up to 16 bytes for each.
+/// The size of a split. A time scan keeps up to 16 bytes per split.
 const SPLIT_BYTES: usize = 1 << 20;
-/// So many splits are read in parallel.
+/// The maximum number of splits that are read in parallel.
 const SPLITS_IN_FLIGHT_MAX: usize = 8;
 
 impl Running<'_> {
-    /// Call this before a flush. Returns false if the job is stopped before a time scan is
-    /// complete.
+    /// Scans the event times of the unread history, if needed. Call this before a flush. Returns
+    /// false if the job is stopped before the scan is complete.
     pub(super) async fn scan_times_if_needed(&mut self) -> Result<bool, JobError> {
         let sources = self.combiner.unscanned();
         if sources.is_empty() || !self.needs_time_scan() {
@@ -56,7 +56,7 @@ impl Running<'_> {
         Ok(true)
     }
 
-    /// The job's limits, lowered to what the broker has for it now.
+    /// The job's limits, with `state_bytes` capped at what the broker currently has available.
     pub(super) fn limits(&self) -> Limits {
         let (cluster, declared) = (&self.task.job.cluster, self.task.spec.limits);
         let spare_bytes = (cluster.state_budget()).spare_bytes(cluster.memory_bytes_max());
@@ -68,7 +68,8 @@ impl Running<'_> {
     }
 
     fn needs_time_scan(&self) -> bool {
-        // A job downstream has results already, and keeps their windows open for this watermark.
+        // Also scan if a downstream job keeps the windows of our early results open until this
+        // job's watermark advances.
         let is_awaited = self.task.derived_times.wanted_ms().is_some();
         self.combiner
             .needs_time_scan(self.limits(), self.is_resumed)
@@ -99,7 +100,7 @@ impl Running<'_> {
                 self.task.pauses.set_of_store(None);
                 let chunk = match outcome {
                     Ok(chunk) => chunk,
-                    // These records are missed, which is reported when their turn comes.
+                    // Skip the deleted records. Their loss is reported when combine reaches them.
                     Err(LogError::OutOfRange { start_offset, .. })
                         if start_offset > offsets.start =>
                     {
@@ -110,7 +111,7 @@ impl Running<'_> {
                 };
                 let end = match chunk.read_to(offsets.start) {
                     end if end > offsets.start => end.min(offsets.end),
-                    // The log has lost its end.
+                    // The log was truncated, so there is nothing more to scan.
                     _ => offsets.end,
                 };
                 let plan = Arc::clone(&self.task.plan);
@@ -155,8 +156,8 @@ impl Running<'_> {
         }
     }
 
-    /// Call this if a log ends before its history does. Either the replica here lags, or the
-    /// partition has lost records that the job has not read.
+    /// Handles a log that ends before the history does. If the log is still short after the local
+    /// replica has caught up, the partition has lost those records, and its history is ended.
     pub(super) async fn confirm_end_of_history(&mut self, source: i32, log: &dyn JobLog) {
         let is_current = log.catch_up().await.is_ok();
         if is_current && self.combiner.next_offset(source) >= Some(log.high_watermark()) {
@@ -164,7 +165,7 @@ impl Running<'_> {
         }
     }
 
-    /// Once merge has applied all of the history, its order no longer explains a full state.
+    /// Stops reporting unordered history as the cause of a large state once merge has applied it.
     pub(super) fn forget_disorder(&self) {
         let task = &*self.task;
         if task.pauses.has_cause_of_state()

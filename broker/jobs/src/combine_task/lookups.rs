@@ -1,6 +1,6 @@
-//! Feeds the broadcast joins of a combiner: restores its tables, and looks ahead at the ends of
-//! busy streams. The aggregator's `stream/combine/broadcast` says why the results are those of
-//! merge.
+//! Feeds a combiner's broadcast joins: restores their tables, and samples the event time at the
+//! ends of busy streams. The aggregator's `stream/combine/broadcast` explains why the results equal
+//! those of a join in merge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,42 +21,44 @@ use crate::partitions::log::JobLog;
 use crate::source::remote_store;
 use crate::source::tables::{self, TableMemory};
 
-/// The time between two looks at the ends of the streams, and what each partition adds to it.
+/// The interval for sampling the ends of the streams: a base, plus an amount per partition.
 const LOOK_INTERVAL_MS: i64 = 20;
 const LOOK_INTERVAL_MS_PER_PARTITION: i64 = 1;
-/// A partition that takes longer tells no time.
+/// Timeout for reading a partition's last batch. After it, the event time is unknown.
 const LOOK_TIME_MAX: Duration = Duration::from_millis(200);
-/// So many batches are searched for one with records, since markers end a transaction.
+/// How many batches to search backwards for records, skipping transaction markers.
 const LOOKED_BATCHES_MAX: usize = 8;
 /// The time over which traffic is measured.
 const PERIOD_MS: u64 = 1_000;
 
-/// The state of a combiner that does lookups.
+/// The combine task's state for broadcast lookup joins.
 pub(super) struct Lookups {
     tables: Tables,
     memory: TableMemory,
-    /// Their size when it was last counted.
+    /// The size of `tables` when it was last measured.
     bytes: usize,
-    /// The tables whose fallback is in the log.
+    /// The inputs whose fallback to a shuffled lookup has already been logged.
     logged: Vec<usize>,
-    /// The ends of the streams at the last look, and its time.
+    /// The end offset of each stream partition at the last sampling, and when that was.
     ends: BTreeMap<i32, i64>,
     looked_at_ms: i64,
-    /// The start of this period, the sum of the ends then, and the records in the period before.
+    /// For `traffic`: this period's start time, the sum of the end offsets at that time, and the
+    /// number of records in the previous period.
     period: (i64, i64, i64),
-    /// When records that wait are to be looked at again.
+    /// When to check again whether waiting records can be read.
     pub due_ms: Option<i64>,
 }
 
 impl Running<'_> {
-    /// Call this before anything is read. `stored` has the summaries in merge's ledgers.
+    /// Loads the tables of the broadcast joins. Call this before anything is read. `stored` has the
+    /// table summaries from merge's ledgers.
     pub(super) async fn restore_tables(
         &mut self,
         stored: &[(i32, TableSummary)],
     ) -> Result<(), JobError> {
         let task = &mut *self.task;
         let (plan, cluster) = (&task.plan, &task.job.cluster);
-        // A stream waits for a mirrored table by other rules.
+        // Mirrored tables are not broadcast, since streams wait for them by different rules.
         let is_mirror = |topic: &str| cluster.mirror_link(topic).is_some();
         let mut inputs = plan.inputs().into_iter();
         if !plan.has_broadcast_joins()
@@ -103,7 +105,8 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// Tells the combiner of the ends of busy streams. Call this before the tables are looked at.
+    /// Passes the end offset and latest event time of each busy stream partition to the combiner.
+    /// Call this before the tables are checked for new records.
     pub(super) async fn look_ahead(&mut self, now_ms: i64) {
         let (Some(lookups), task) = (&mut self.lookups, &mut *self.task) else {
             return;
@@ -161,7 +164,8 @@ impl Running<'_> {
         }
     }
 
-    /// Lets the combiner read what [`Running::look_ahead`] has seen, unless a table comes first.
+    /// Lets the combiner read the stream records that [`Running::look_ahead`] found, unless a table
+    /// has unread records.
     pub(super) fn admit_records(&mut self, now_ms: i64) -> Result<(), CombineError> {
         let Some(lookups) = &mut self.lookups else {
             return Ok(());
@@ -176,7 +180,7 @@ impl Running<'_> {
                 self.combiner.caught_up(source, now_ms)?;
             }
         }
-        // A version that ends must get to its last offsets.
+        // An ending version may not delay records, since it must reach its final offsets.
         let spec = &self.task.spec;
         let may_wait = spec.version.end.is_none() && spec.gate == Gate::Open;
         let stalls_at_ms = self.combiner.admit(may_wait, now_ms);
@@ -186,7 +190,7 @@ impl Running<'_> {
 }
 
 impl Lookups {
-    /// The records that have arrived in this period or in the one before.
+    /// The number of records that arrived in this period or the previous one, whichever is more.
     fn traffic(&mut self, ends: i64, now_ms: i64) -> i64 {
         let (began_ms, began_at, before) = self.period;
         let records = ends.saturating_sub(began_at);
@@ -212,7 +216,7 @@ impl Lookups {
     }
 }
 
-/// The last batch with records among these offsets.
+/// Returns the last batch in `offsets` that contains data records.
 async fn last_batch(log: Arc<dyn JobLog>, mut offsets: std::ops::Range<i64>) -> Option<Bytes> {
     for _ in 0..LOOKED_BATCHES_MAX {
         let offset = offsets.next_back()?;
@@ -220,7 +224,7 @@ async fn last_batch(log: Arc<dyn JobLog>, mut offsets: std::ops::Range<i64>) -> 
         let mut batches = chunk.slices.into_iter().flat_map(BatchIter::new).flatten();
         let (header, batch) = batches.find(|(header, _)| header.last_offset() >= offset)?;
         let has_records = header.records_count > 0 && !header.is_control() && !header.is_internal();
-        // A later batch was written after the look.
+        // Ignore a batch past `offset`: it was written after the end was sampled.
         if has_records && header.base_offset <= offset {
             return Some(batch);
         }

@@ -9,7 +9,7 @@ use super::Running;
 use crate::partitions::cluster::JobCluster;
 
 impl Running<'_> {
-    /// Call this before a flush.
+    /// Updates the combiner with upstream lost groups and losses in merge. Call before a flush.
     pub(super) async fn collect_losses(&mut self, now_ms: i64) {
         self.combiner.track_losses(now_ms);
         if self.dirty {
@@ -29,7 +29,8 @@ impl Running<'_> {
         self.combiner.expect_values(expecting_rules);
     }
 
-    /// Call this after a flush, before its batches are appended.
+    /// Publishes the lost groups to downstream jobs, and the blind groups in the job's status. Call
+    /// this after a flush, before its batches are appended.
     pub(super) fn publish_lost_groups(&self, now_ms: i64) {
         let groups = Some(self.combiner.lost_groups()).filter(|it| !it.is_empty());
         let json = groups.and_then(|it| serde_json::to_vec(&it).ok());
@@ -41,7 +42,8 @@ impl Running<'_> {
     }
 }
 
-/// True for rules, unless a subquery or a job before their source leaves values NULL on purpose.
+/// True if the plan has alert rules whose input is not expected to be NULL, that is, no subquery or
+/// job upstream of their source produces NULLs on purpose.
 pub(super) fn expects_values(plan: &Plan, cluster: &dyn JobCluster) -> bool {
     let Some(source) = plan.rules.as_ref().map(|it| it.source()) else {
         return false;

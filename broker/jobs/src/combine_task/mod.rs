@@ -1,5 +1,5 @@
-//! The combine task of a job: reads what commits in the source partitions, and appends partials to
-//! the internal partitions.
+//! A job's combine task: reads committed records from the source partitions, and appends partial
+//! aggregates to the internal partitions.
 
 mod ahead;
 mod backpressure;
@@ -52,28 +52,29 @@ use crate::state::internal::StartMark;
 use crate::status::StatusCell;
 use crate::status::pauses::Pauses;
 
-/// Reading pauses while more bytes of partials than this are unanswered.
+/// Reading pauses while this many bytes of appended partials are unacknowledged.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
-/// Merge has no results while it applies a batch of partials, so a job that emits more often than
-/// each second gets smaller ones.
+/// The batch size limit for jobs that emit more than once a second. It is smaller than usual,
+/// because merge emits no results while it applies a batch of partials.
 const PACED_PENDING_BYTES_MAX: usize = 1 << 20;
-/// A table holds back its rows only while its state could double, and grow by this much.
+/// During a backlog, a table's rows are held back only while its state has room to double and to
+/// grow by at least this much.
 const HEADROOM_BYTES: usize = 64 << 20;
 const HEADROOM_GROUPS: usize = 1_000_000;
-/// How often a job without new records flushes, unless it knows when it has something due.
+/// The flush interval of a job without new records, unless its next deadline is known.
 const QUIET_TICK_MS: i64 = 250;
-/// The longest wait for the clock.
+/// The maximum time that the task sleeps at once.
 const WAIT_MS_MAX: i64 = 1_000;
 /// How many source partitions are checked for a rewind at a time.
 const CHECKS_IN_FLIGHT_MAX: usize = 32;
 
-/// Everything that a combine task is given.
+/// The inputs and dependencies of a combine task.
 pub struct CombineTask {
     pub plan: Arc<Plan>,
     pub job: JobContext,
     pub spec: Arc<JobSpec>,
     pub scope: Scope,
-    /// Nothing is read or passed on while the watermark is above this; see [`Gate`].
+    /// The task neither reads nor flushes while its watermark exceeds this; see [`Gate`].
     pub watermark_max: watch::Receiver<i64>,
     pub start: Arc<StartMark>,
     /// The logs of all source topics, by [`streamgauge_physical_plan::events::source_id`].
@@ -85,11 +86,11 @@ pub struct CombineTask {
     /// The logs and tasks of the later stages.
     pub later: Vec<(Arc<dyn JobLog>, MergeHandle)>,
     pub times: SourceTimes,
-    /// For flows: the time that each merge task waits for.
+    /// For flows: the event time that each merge task is waiting for.
     pub awaited: watch::Receiver<Vec<Option<i64>>>,
-    /// For trees: the watermark that each of them needs next. It is looked at with every tick.
+    /// For operator trees: the next watermark that each merge task needs. Polled on every tick.
     pub next_final: watch::Receiver<Vec<Option<i64>>>,
-    /// Jobs that read this one's results ask here for a time that its watermark is to reach.
+    /// Receives requests from downstream jobs to advance this job's watermark to a given time.
     pub derived_times: Arc<DerivedTimes>,
     pub pauses: Arc<Pauses>,
     pub clock: Clock,
@@ -101,7 +102,7 @@ pub struct CombineTask {
 /// Why a combiner has ended.
 enum End {
     Stopped,
-    /// The combiner no longer knows what merge has. A new one asks for it.
+    /// The combiner may be out of sync with merge. A new one starts from merge's state.
     StartAnew(String),
     /// A source topic has more partitions than the job reads.
     Outgrown,
@@ -119,41 +120,42 @@ struct Running<'a> {
     mirrors: Mirrors,
     pacing: pacing::Pacing,
     producers: &'a mut producers::Producers,
-    /// False if a table, a mirror or an earlier version decides anew after each chunk what is read.
+    /// Whether several partitions may be read in one block. False if a table, a mirror or an
+    /// earlier version requires choosing the partition again after each chunk.
     reads_blocks: bool,
     losses: Losses,
     /// Set if the job has broadcast joins.
     lookups: Option<lookups::Lookups>,
     epochs: Vec<i32>,
-    /// The high watermarks of the sources when they were last looked at.
+    /// The high watermarks of the source partitions at the last check.
     ends: Vec<i64>,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<usize, LogError>>>,
     in_flight_bytes: usize,
     /// The number of batches that were sent to the internal partitions.
     appended: i64,
     started_at: Instant,
-    /// [`clock::jumps`] at the start. The combiner's timeouts hold only until the next one.
+    /// [`clock::jumps`] at the start. Another clock jump invalidates the combiner's timeouts.
     jumps: u64,
     flushed_at_ms: i64,
     published_at_ms: i64,
-    /// How many of the combiner's bad records the job's status has, by reason.
+    /// The number of bad records already published to the job's status, by reason.
     bad_published: BTreeMap<Cow<'static, str>, u64>,
     /// The combiner's watermark at the last flush.
     flushed_watermark: i64,
     /// True if records were read since the last flush.
     dirty: bool,
-    /// See [`Running::take_batches`].
+    /// True once a source topic has gained partitions; see [`Running::take_batches`].
     is_outgrown: bool,
     /// True if an earlier combiner has sent records.
     is_resumed: bool,
     is_scanning_times: bool,
     store_wait: Option<store_wait::StoreWait>,
-    /// When the clock ends the next window, or when somebody is to be asked again whether it has.
+    /// When the next window closes by the clock, or the next request for a source's time is due.
     time_due_ms: Option<i64>,
 }
 
 impl CombineTask {
-    /// Runs until it is told to stop. Starts anew by itself where that solves the problem.
+    /// Runs until it is stopped. Restarts the combiner after errors that a restart fixes.
     pub async fn run(mut self) -> Result<(), JobError> {
         let mut stop = self.stop.clone();
         let mut is_job_start = true;
@@ -173,7 +175,7 @@ impl CombineTask {
                 checked = self.check_sources(&states, is_job_start) => checked?,
             }
             is_job_start = false;
-            // Refusals up to now concern the previous combiner.
+            // Ignore batches that merge has refused so far: the previous combiner sent them.
             self.refusals.mark_unchanged();
             let tables = Vec::from_iter(states.iter().flat_map(|state| state.tables.clone()));
             let mut running = Running::start(&mut self, &mut producers, states)?;
@@ -184,7 +186,7 @@ impl CombineTask {
                 End::Stopped => return Ok(()),
                 End::Outgrown => {
                     logging::info!(topic = %self.plan.topic, "aggregation waits to read new partitions");
-                    // The supervisor restarts the job with them.
+                    // Wait for the supervisor to restart the job with the new partitions.
                     drop(stop.wait_for(|stop| *stop).await);
                     return Ok(());
                 }
@@ -214,10 +216,10 @@ impl CombineTask {
         )
     }
 
-    /// Fails if a source partition is older than the state. This must precede the first flush,
-    /// whose offset ranges replace the leader epochs that show it. At a job's start it also waits
-    /// until the ends of the tables are known here, since a replica that lags would pass for a
-    /// short one.
+    /// Fails if a source partition was rewound to before the job's state. This must precede the
+    /// first flush, whose offset ranges overwrite the leader epochs that reveal a rewind. At a
+    /// job's start, it also waits for the local replicas of tables to catch up, since a lagging
+    /// replica would look like a shorter table.
     fn check_sources(
         &self,
         states: &[MergeState],
@@ -280,7 +282,7 @@ impl<'a> Running<'a> {
         let usual = CombinerConfig::new(count(task.internals.len()), count(task.sources.len()));
         let config = CombinerConfig {
             combiner_id: task.job.config.broker_id,
-            // Larger batches are read in pieces, and by no remote worker.
+            // Larger batches are decompressed in pieces, and never by a remote worker.
             decompressed_bytes_max: WHOLE_BYTES_MAX,
             pending_bytes_max: match task.plan.emission {
                 Emission::Every(..1_000) => PACED_PENDING_BYTES_MAX,
@@ -297,7 +299,8 @@ impl<'a> Running<'a> {
         let (jumps, now_ms) = (clock::jumps(), (task.clock)());
         combiner.track_losses(now_ms);
         let losses = task.losses(&states, now_ms);
-        // The time of rules follows the clock while they run, unless their records are old.
+        // Estimate when the job last ran. The reported time of alert rules follows the clock unless
+        // their records are old, so the time of the last batch is used too.
         let last_ms = (states.iter().map(|it| it.reported_to.max(it.batch_at_ms))).max();
         let ran_at_ms = &mut producers.recovery.ran_at_ms;
         *ran_at_ms = ran_at_ms.or(last_ms.filter(|it| *it > 0));
@@ -412,7 +415,7 @@ impl<'a> Running<'a> {
                 self.note_lag();
                 self.flush().await?;
             } else if now_ms.saturating_sub(self.published_at_ms) >= QUIET_TICK_MS {
-                // The lag grows while the job is held back.
+                // Publish the status even without a flush, since the lag grows under backpressure.
                 self.publish(now_ms);
             }
             if progressed {
@@ -440,7 +443,7 @@ impl<'a> Running<'a> {
                 lookups.and_then(|it| it.due_ms),
             ];
             let wake_at_ms = due_ms.into_iter().flatten().fold(flush_at_ms, i64::min);
-            // Without a limit, a clock that is set back would hold up everything.
+            // Cap the wait, so that a clock that is set back cannot stall the task.
             let wait_ms = wake_at_ms.saturating_sub(now_ms).clamp(1, WAIT_MS_MAX);
             tokio::select! {
                 biased;
@@ -450,7 +453,7 @@ impl<'a> Running<'a> {
                 }
                 Some(answer) = self.in_flight.next() => match answer {
                     Ok(bytes) => self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes),
-                    // The whole job waits for disk space, and says so.
+                    // Fail the whole job, which then waits for disk space and reports that.
                     Err(error) if error.outage() == Some(Outage::DiskSpace) => {
                         return Err(JobError::retry("partials cannot be appended", error));
                     }
@@ -471,7 +474,7 @@ impl<'a> Running<'a> {
         }
     }
 
-    /// When to flush next, if nothing else happens. `is_busy` says that there are unread records.
+    /// The time of the next flush, if nothing changes. `is_busy` means that records are unread.
     fn flush_at_ms(&self, is_busy: bool) -> i64 {
         let hold_ms = match self.task.plan.emission {
             Emission::Every(interval_ms) => interval_ms.min(self.task.job.config.flush_interval_ms),
@@ -491,7 +494,8 @@ impl<'a> Running<'a> {
             .min(self.tick_at_ms())
     }
 
-    /// Call this before a flush after which reading goes on.
+    /// Passes the source lag to the combiner, so that a table's rows can be held back during a
+    /// backlog. Call this before a flush after which reading continues.
     fn note_lag(&mut self) {
         if !self.task.plan.holds_back_backlogs() || self.may_reach_limit() {
             return;
@@ -506,7 +510,7 @@ impl<'a> Running<'a> {
         self.combiner.note_lag(lag);
     }
 
-    /// True if merge could stop at a limit before it gets the batch that releases held rows.
+    /// True if merge could reach a state limit before the batch that releases held rows arrives.
     fn may_reach_limit(&self) -> bool {
         let (groups, bytes) = self.task.status.update(|status| {
             status.merges.values().fold((0, 0), |(groups, bytes), it| {
@@ -525,8 +529,8 @@ impl<'a> Running<'a> {
         self.combiner.watermark() > *self.task.watermark_max.borrow()
     }
 
-    /// Waits until everything sent is answered, whatever the answers are. Otherwise a late append
-    /// could surprise the next combiner.
+    /// Waits for all in-flight appends, ignoring errors, so that none of them completes after the
+    /// next combiner has started.
     async fn drain(&mut self) {
         while self.in_flight.next().await.is_some() {}
     }
@@ -541,7 +545,8 @@ impl<'a> Running<'a> {
         })
     }
 
-    /// A partition that was restored while the job ran may come back in the same leader epoch.
+    /// Returns a reason to restart if a source's high watermark has decreased. A partition that is
+    /// restored while the job runs may keep its leader epoch, so the epoch does not show this.
     fn receded_end(&mut self) -> Option<String> {
         let mut sources = self.task.sources.iter().zip(&mut self.ends);
         sources.find_map(|((partition, source), end)| {
@@ -551,7 +556,7 @@ impl<'a> Running<'a> {
         })
     }
 
-    /// True while the internal logs or the merge tasks cannot take more.
+    /// True while reading must pause: merge lags, the gate is reached, or appends are backed up.
     fn is_held_back(&self) -> bool {
         let lags = self.task.is_merge_behind();
         lags || self.is_at_gate() || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX

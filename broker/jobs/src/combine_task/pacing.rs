@@ -11,31 +11,32 @@ use super::{CombineTask, QUIET_TICK_MS, Running, WAIT_MS_MAX};
 use crate::source::arrivals::{Arrivals, Role};
 use crate::spec::TimeSpec;
 
-/// A job wakes this much event time before a window can end, so that it has read the rest by then.
+/// A job wakes this long (in event time) before a window can close, to read the remaining records
+/// in time.
 const HEAD_START_MS: i64 = 50;
 
-/// Jobs at rest flush at one of so many times in an interval, and share its wake-up and its sync.
+/// Jobs at rest align flushes to this many slots per interval, to share wake-ups and syncs.
 pub(super) const PHASES: i64 = 10;
 
 pub(super) struct Pacing {
-    /// Set if the job's records can wait for the end of a window.
+    /// Set if reading the job's records can be deferred until a window is about to close.
     arrivals: Option<Arrivals>,
-    /// True for rules over windows, which have a timer for the end of each.
+    /// True for alert rules over windows, which set a timer for each window's end.
     has_timer: bool,
     /// The greatest event time that the task has read.
     newest_ms: i64,
-    /// When the task last got records, an answer about their time, or a new `wanted_ms`.
+    /// When the task last received records, a response about source time, or a new `wanted_ms`.
     pub active_at_ms: i64,
-    /// The time that a job downstream waits for.
+    /// The event time that a downstream job is waiting for.
     pub wanted_ms: Option<i64>,
     /// True while commits do not wake the task.
     pub is_asleep: bool,
     /// True while no window is about to end.
     is_at_rest: bool,
-    /// With `time: append`, a window is about to end from this time on, also without a record.
+    /// With `time: append`, the time from which a window is about to close, even without records.
     pub closes_at_ms: i64,
-    /// Whether all sources have a replica here, and when that was checked. The end of any other
-    /// partition is followed only while the task waits for its commits.
+    /// Whether all sources have a local replica, and when that was checked. The end offset of a
+    /// remote partition is tracked only while the task waits for its commits.
     is_local: (bool, i64),
 }
 
@@ -84,8 +85,8 @@ impl Running<'_> {
         }
     }
 
-    /// Call this when the task has found nothing to read. Returns true if it has stopped sleeping,
-    /// and so must subscribe to commits and look again.
+    /// Decides whether the task sleeps through commits. Call this when there is nothing to read.
+    /// Returns true if it has just woken, and so must subscribe to commits and check again.
     pub(super) fn pace(&mut self, is_held_back: bool, now_ms: i64) -> bool {
         let pacing = &mut self.pacing;
         let has_settled = now_ms.saturating_sub(pacing.active_at_ms) > WAIT_MS_MAX;
@@ -115,7 +116,7 @@ impl Running<'_> {
                 role => role,
             }
         };
-        // The first record after a quiet time is news for the jobs downstream.
+        // A quiet job does not sleep, since its next record matters to downstream jobs.
         let is_quiet = self.combiner.is_quiet();
         pacing.is_at_rest = if is_quiet {
             has_settled
@@ -127,8 +128,7 @@ impl Running<'_> {
         was_asleep && !pacing.is_asleep
     }
 
-    /// When to flush next at the latest, to mark idle sources and to send offset ranges without
-    /// rows.
+    /// The deadline for the next flush, which marks idle sources and sends empty offset ranges.
     pub(super) fn tick_at_ms(&self) -> i64 {
         let after = |interval_ms: i64| self.flushed_at_ms.saturating_add(interval_ms);
         if !self.pacing.is_at_rest {

@@ -1,8 +1,8 @@
-//! Decides for how long a job waits for the producers of a partition whose leader has vanished.
+//! Decides how long a job waits for the producers of a partition whose leader is unreachable.
 //!
-//! The wait lasts until the partition's next record, and then twice as long again: other producers
-//! time out a little later, and the first one's backlog would make theirs late. So producers with
-//! short timeouts cause a short wait. `cluster::vanished` bounds it.
+//! The job waits for the partition's next record, and then for twice that time again: other
+//! producers time out a little later, and the first producer's backlog would make their records
+//! late. Short producer timeouts thus give a short wait. `cluster::vanished` sets the upper bound.
 
 use std::collections::BTreeMap;
 
@@ -15,20 +15,20 @@ use crate::merge::merge_links::MergeState;
 use crate::partitions::reader::PartitionReader;
 use crate::safeguards::uptime::Recovery;
 
-/// The waits of a job. They outlast its combiners, which start anew with each leader.
+/// A job's waits for producers. They outlive its combiners, which restart on leader changes.
 pub(super) struct Producers {
-    /// Any partition tells whether some broker has vanished.
+    /// A reader of one source partition, used only to check whether any broker has vanished.
     first: Option<PartitionReader>,
-    /// By source partition.
+    /// The current waits, keyed by source partition.
     waits: BTreeMap<i32, Wait>,
     pub recovery: Recovery,
 }
 
-/// Times are by the steady clock.
+/// The wait for one partition's producers. Times are from the monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Wait {
     since_ms: i64,
-    /// Later records have been sent to the new leader.
+    /// The end offset at the failover. Records after it were sent to the new leader.
     end_offset: i64,
     until_ms: Option<i64>,
 }
@@ -67,8 +67,9 @@ impl Producers {
         }
     }
 
-    /// Takes over the watermarks that an earlier combiner has held behind these event times. No
-    /// further record may come to release them, so the next [`Running::await_producers`] does.
+    /// Resumes the watermark holds of an earlier combiner, given the `newest` event time of each
+    /// source. The next [`Running::await_producers`] releases them, even if no further record
+    /// arrives.
     pub(super) fn resume(
         &mut self,
         task: &CombineTask,
@@ -87,7 +88,7 @@ impl Producers {
         }
     }
 
-    /// The partition whose producers are awaited the longest, and for how long they have been.
+    /// The partition with the longest current wait for producers, and that wait so far in ms.
     pub(super) fn awaited(&self) -> Option<(i32, i64)> {
         let now_ms = clock::steady_ms();
         let waits = self.waits.iter().filter(|(_, it)| it.holds(now_ms));
@@ -100,8 +101,8 @@ impl Producers {
     }
 }
 
-/// For each source partition, the latest event time that all merge tasks have reached. The records
-/// that some of them lack are read again, and must not be late then.
+/// For each source partition, the latest event time that all merge tasks have reached. Records that
+/// only some tasks have applied are read again, and must not count as late.
 pub(super) fn newest_of_all(states: &[MergeState]) -> Vec<(i32, i64)> {
     let newest = |state: &MergeState| BTreeMap::from_iter(state.newest_by_source.iter().copied());
     let common = states.iter().map(newest).reduce(|all, next| {
@@ -112,7 +113,7 @@ pub(super) fn newest_of_all(states: &[MergeState]) -> Vec<(i32, i64)> {
 }
 
 impl Running<'_> {
-    /// Call this before reading.
+    /// Holds or releases watermarks while producers find a new leader. Call this before reading.
     pub(super) fn await_producers(&mut self, clock_ms: i64) {
         let (
             task,
@@ -132,7 +133,7 @@ impl Running<'_> {
         if !is_outage && waits.is_empty() {
             return;
         }
-        // Late records revise the windows of such a job, so only the rules on them need to wait.
+        // If late records revise the job's windows, only the alert rules on them need to wait.
         let revises = task.plan.keeps_closed_windows();
         let must_wait = is_outage && !revises;
         let now_ms = clock::steady_ms();

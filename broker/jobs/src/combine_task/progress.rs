@@ -10,8 +10,8 @@ use crate::offset_stats::Sent;
 use crate::status::progress::{Cursor, Sample};
 use crate::status::{CombineStatus, JobState, RecordExample, SourceStatus};
 
-/// A restarted job repeats its refused writes at once. If a disk is still full, the job has been
-/// refused again this long after its first flush.
+/// How long after its first flush a restarted job must run before its disk-full status is cleared.
+/// It retries refused writes at once, so a full disk would have refused them by then.
 const REFUSED_WITHIN_MS: i64 = 2_000;
 
 impl Running<'_> {
@@ -72,7 +72,7 @@ impl Running<'_> {
         self.task.status.note_progress(&self.task.plan, sample);
     }
 
-    /// Shows why a job that runs is slow to emit results.
+    /// Publishes the reason why a running job's results are delayed, if there is one.
     pub(super) fn publish_reason(&self) {
         let of_table = self.mirrors.table_wait().map(|(_, reason)| reason);
         let of_producers = self.producers.awaited().map(|(partition, _)| {
@@ -100,7 +100,8 @@ impl Running<'_> {
             let position = self.combiner.next_offset(*partition).unwrap_or(0);
             let end = self.combiner.end_offset(*partition);
             let readable = Cursor::new(position, log.stable_offset().min(end));
-            // The sample's time is that up to which the table is complete, and so is this end's.
+            // While waiting for a table, report the end offset as of the time up to which the table
+            // is complete, since that is the sample's time.
             let held_from = table_wait_ms.and(self.mirrors.held_from(*partition));
             (readable, held_from.unwrap_or(log.high_watermark()).min(end))
         });
@@ -119,7 +120,7 @@ impl Running<'_> {
         }
     }
 
-    /// Call this after a flush.
+    /// Publishes the flushed source offsets to the offset tracker. Call this after a flush.
     pub(super) fn publish_sent(&self) {
         let sent = self.task.sources.keys().filter_map(|source| {
             let sent = Sent {
@@ -134,8 +135,8 @@ impl Running<'_> {
             .offset_tracker(|offset_tracker| offset_tracker.sent = sent);
     }
 
-    /// Adds the combiner's new bad records to those of the job. A new combiner counts from 0, but
-    /// the job's status goes on.
+    /// Adds the combiner's newly counted bad records to the job's status. Only the increase is
+    /// added, because a new combiner counts from 0 while the status keeps its totals.
     fn publish_bad_records(&mut self) {
         for (reason, bad) in &self.combiner.counters().bad {
             let published = match self.bad_published.get_mut(reason) {

@@ -1,8 +1,8 @@
-//! Reads, decodes and folds the next *splits* of a backlog on other tasks.
+//! Reads, decodes and pre-aggregates the next *splits* of a backlog on other tasks.
 //!
-//! The tasks of a partition read their chunks in turn, each from where the one before has ended.
-//! So the chunks are those that the combine task would read, and jobs still share them. All else
-//! runs in parallel. A split that is dropped costs only time.
+//! A partition's tasks read their chunks sequentially, each starting where the previous one ended.
+//! The chunks are thus those that the combine task would read, and jobs can still share them. All
+//! other work runs in parallel. Dropping a split loses only the time spent on it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::source::losses::Exposure;
 use crate::source::shared_reads::{ChunkReader, JobColumns, Undecoded};
 use crate::spec::JobContext;
 
-/// The work of one task.
+/// The result of one read-ahead task.
 pub enum Split {
     /// A chunk that was read from this offset.
     Decoded(i64, (Chunk, Option<JobColumns>)),
@@ -30,15 +30,15 @@ pub enum Split {
 pub struct PreAggregated {
     pub pre_aggregate: PreAggregateAhead,
     pub chunks: usize,
-    /// The memory of the largest chunk.
+    /// The size in memory of the largest chunk.
     pub chunk_bytes: usize,
-    /// False if the pre-aggregate ends before the split does.
+    /// False if pre-aggregation stopped early, so `pre_aggregate` covers only part of the split.
     pub is_whole: bool,
     /// The offset of the next split, unless this one has reached the end of the log.
     pub more_from: Option<i64>,
 }
 
-/// Asks for a pre-aggregate of up to so many chunks.
+/// Options for pre-aggregating a split of up to `chunks_max` chunks.
 pub struct PreAggregateOptions {
     pub pre_aggregator: PreAggregatorAhead,
     pub chunks_max: usize,
@@ -61,7 +61,7 @@ pub struct Splits {
     tasks: VecDeque<Task>,
     /// The first split, once its task has ended.
     first: Option<Split>,
-    /// Where the last split ends; `None` at the end of the log.
+    /// Resolves to the offset after the last split, or to `None` at the end of the log.
     end: Start,
 }
 
@@ -126,7 +126,7 @@ impl Splits {
         if self.first.is_none()
             && let Some(mut task) = self.tasks.pop_front()
         {
-            // After a panic, the combine task reads the same records, and reports it.
+            // Ignore a panic: the combine task then reads the same records, and reports it.
             self.first = (&mut task.handle).await.ok().flatten();
         }
         &mut self.first
@@ -134,7 +134,8 @@ impl Splits {
 }
 
 impl Origin {
-    /// Returns each chunk with its offset, and the offset after them if more records wait there.
+    /// Reads up to `count` chunks. Returns each with its offset, and the next offset if more
+    /// records are available.
     async fn read(&self, mut offset: i64, count: usize) -> (Vec<(i64, Undecoded)>, Option<i64>) {
         let mut chunks = Vec::with_capacity(count);
         while chunks.len() < count {
@@ -165,7 +166,7 @@ impl Origin {
         for (offset, chunk) in chunks {
             let partition = split_source(source).1;
             let lost = (options.exposure).lost(&*job.cluster, partition, chunk.chunk(), offset);
-            // The combine task decides whether the job needed removed records.
+            // Stop at removed records. The combine task decides whether the job needed them.
             is_whole = lost.await.is_empty();
             if !is_whole {
                 break;
@@ -175,7 +176,7 @@ impl Origin {
             let added = activity.during("combine", source, offset, || {
                 pre_aggregator.read(offset, |it| add_chunk(it, source, offset, &read, now_ms))
             });
-            // After an error, the combine task reads the batch in pieces, or reports it.
+            // Stop on an error. The combine task then reads the batch in pieces, or reports it.
             is_whole = matches!(added, Ok(true));
             if !is_whole {
                 break;
@@ -192,20 +193,20 @@ impl Origin {
     }
 }
 
-/// The offset after a chunk, if more records were waiting there when it was read.
+/// The offset after a chunk, if more records were available when it was read.
 pub fn more_from(chunk: &Chunk, offset: i64, end_offset: i64) -> Option<i64> {
     let next = chunk.read_to(offset);
     (offset < next && next < chunk.stable_offset.min(end_offset)).then_some(next)
 }
 
-/// The memory of a chunk and its columns.
+/// The size in memory of a chunk and its decoded columns.
 pub fn bytes_of((chunk, decoded): &(Chunk, Option<JobColumns>)) -> usize {
     let of_columns = decoded.as_ref().map(|it| it.columns.bytes());
     of_columns.unwrap_or_else(|| chunk.slices.iter().map(|slice| slice.len()).sum())
 }
 
-/// Adds a chunk that was read from `offset` to a pre-aggregator's combiner. Returns false if that
-/// has stopped before the end.
+/// Adds a chunk that was read from `offset` to a pre-aggregator's combiner. Returns false if the
+/// combiner stopped before the end of the chunk.
 fn add_chunk(
     combiner: &mut Combiner,
     source: i32,

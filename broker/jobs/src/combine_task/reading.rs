@@ -1,4 +1,4 @@
-//! Chooses the source partitions to read next, and folds a chunk of each.
+//! Chooses the source partitions to read next, and aggregates a chunk of each.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use crate::source::losses::Lost;
 use crate::source::schemas;
 use crate::source::shared_reads::JobColumns;
 
-/// A block across partitions ends after so many records or this time, so that no flush is delayed.
+/// Limits on one `read_block` call, in records and in time, so that it delays no flush.
 const BLOCK_RECORDS_MAX: i64 = 2_048;
 const BLOCK_TIME_MAX: Duration = Duration::from_millis(5);
 
 impl Running<'_> {
-    /// Reads the partitions in the order of their watermarks. Returns false if all have been read
-    /// to their ends, or have to wait.
+    /// Reads the next records, from partitions in watermark order. Returns false if every partition
+    /// is fully read or has to wait.
     pub(super) async fn read_next(&mut self) -> Result<bool, JobError> {
         let now_ms = (self.task.clock)();
         let lagging = self.mirrors.update(&mut self.combiner, now_ms);
@@ -57,8 +57,9 @@ impl Running<'_> {
                 || !source.is_serving()
                 || self.producers.are_awaited(partition)
             {
-                // Records may wait behind an open transaction, or in a producer until it finds a
-                // leader. The rows of a table hold back nothing until they can be read.
+                // Count the partition as unread: records may be behind an open transaction, or in a
+                // producer that has yet to find the leader. A table's rows count only once they are
+                // readable.
                 if !self.is_table(partition) {
                     self.combiner.has_unread(partition).map_err(combine_error)?;
                 }
@@ -102,7 +103,7 @@ impl Running<'_> {
             Turn::Await | Turn::Held => return Ok(false),
             Turn::Add(broker) => {
                 self.dirty = true;
-                // A record with an unknown schema is read here; see `has_doubtful_dead_letters`.
+                // Look up unknown schema ids again for leftovers; see `has_doubtful_dead_letters`.
                 self.task.plan.schemas.forget_unknown();
                 self.delegation
                     .add(broker, &mut self.combiner, now_ms)
@@ -114,7 +115,7 @@ impl Running<'_> {
         Ok(true)
     }
 
-    /// Reads a chunk of a partition. The other available ones follow, until one has a backlog.
+    /// Reads a chunk of `partition`, then of the other `available` ones until one has a backlog.
     async fn read_block(
         &mut self,
         mut partition: i32,
@@ -131,8 +132,8 @@ impl Running<'_> {
             self.read_from(partition, now_ms).await?;
             let to = self.combiner.next_offset(partition).unwrap_or(0);
             self.note_read(partition, from..to, now_ms);
-            // A busy table would otherwise hold back the time in every flush that its records
-            // cause.
+            // Mark a fully read table as caught up at once. Otherwise a busy table would hold back
+            // the watermark in every flush that its records cause.
             if self.is_table(partition) && to >= end_offset {
                 self.combiner
                     .caught_up(partition, now_ms)
@@ -151,7 +152,7 @@ impl Running<'_> {
             {
                 break;
             }
-            // A shared chunk may end before the log does.
+            // Queue the partition again if the (possibly shared) chunk ended before the log.
             if to < readable_to {
                 queue.insert((self.combiner.reading_order(partition), partition));
             }
@@ -163,7 +164,7 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// True while the end of a table is unknown, so that a lookup could find an old row.
+    /// True while a table's end offset is unknown, so a lookup could return a stale row.
     fn lacks_table(&self) -> bool {
         let mut sources = self.task.sources.iter();
         !self.reads_blocks && sources.any(|(at, log)| self.is_table(*at) && !log.is_serving())
@@ -273,7 +274,8 @@ impl Running<'_> {
             Err(error) if error.is_too_large() => {}
             added => return added.map_err(combine_error),
         }
-        // The pieces are dropped before a flush, which can wait for as long as merge does.
+        // Add the oversized batch in pieces. Their memory is released before any flush, which can
+        // block for as long as merge does.
         let unreadable = |error: &dyn std::fmt::Display| {
             JobError::Retry(format!("source partition {partition}: {error}"))
         };
@@ -293,7 +295,7 @@ impl Running<'_> {
                         wanted_bytes = Some(held_bytes + bytes);
                         break;
                     }
-                    // A record that Produce has accepted must not stop a job.
+                    // Treat the record as oversized: one that Produce accepted must not stop a job.
                     Err(Shortage::TooLarge { .. }) => {
                         self.combiner.add_oversized(partition, &piece, now_ms);
                         BUDGET.nothing()
@@ -308,7 +310,8 @@ impl Running<'_> {
             let Some(bytes) = wanted_bytes else {
                 return Ok(true);
             };
-            // The job holds no memory now, so it may wait. The combiner skips what it has already.
+            // Wait for memory, which is safe while holding none. On the retry, the combiner skips
+            // the records that it has already added.
             let reserved = BUDGET.reserve(bytes).await;
             drop(reserved.map_err(|error| unreadable(&error))?);
         }
@@ -327,7 +330,8 @@ impl Running<'_> {
         Ok(added?.complete)
     }
 
-    /// Does what the combiner has stopped for. Returns false if the job is stopped first.
+    /// Unblocks the combiner by flushing it or fetching its missing schema. Returns false if the
+    /// job is stopped first.
     async fn unblock(&mut self, partition: i32, now_ms: &mut i64) -> Result<bool, JobError> {
         match self.combiner.missing_schema() {
             None => {
@@ -344,8 +348,8 @@ impl Running<'_> {
         Ok(true)
     }
 
-    /// Asks for a schema until the registry answers. Returns false if the job is stopped first. No
-    /// partition is read meanwhile, and the clock ends no window.
+    /// Fetches a schema, retrying until the registry responds. Returns false if the job is stopped
+    /// first. Meanwhile no partition is read, and no window closes by the clock.
     async fn wait_for_schema(&mut self, id: i32, source_partition: i32) -> Result<bool, JobError> {
         let mut stop = self.task.stop.clone();
         let mut has_failed = false;
@@ -365,7 +369,7 @@ impl Running<'_> {
                     Err(reason) => Some(reason),
                 },
             };
-            // The records before this one may have ended windows.
+            // Flush while waiting, since the preceding records may have closed windows.
             self.flush_in_order(source_partition).await?;
             if failure.is_none() {
                 return Ok(false);

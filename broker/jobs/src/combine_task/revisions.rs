@@ -1,4 +1,5 @@
-//! Finds the sources whose revisions the job takes as new rows, so that the combiner marks them.
+//! Finds the sources whose revised results the job reads as new rows, so that the combiner can mark
+//! them.
 
 use streamgauge_catalog::changelog::lag_of_appended_revisions;
 use streamgauge_catalog::check::SourceTopic;
@@ -7,7 +8,8 @@ use streamgauge_stream::combine::Combiner;
 
 use super::CombineTask;
 
-/// `newest` has the latest event times of each merge task, by source partition.
+/// Enables revision marking for those source partitions. `newest` has each merge task's latest
+/// event time for each source partition.
 pub(super) fn mark(task: &CombineTask, combiner: &mut Combiner, newest: &[(i32, i64)]) {
     let find = |topic: &str| {
         let derived = task.job.cluster.derived_topic(topic);

@@ -8,15 +8,15 @@ use crate::error::JobError;
 use crate::state::internal::partials_batch;
 
 impl Running<'_> {
-    /// True if the current chunk has dead letters that may be readable after a crash, because the
-    /// registry may know their ids by then.
+    /// True if the current chunk has dead letters for unknown schema ids. After a crash, these
+    /// records may turn out readable, because the registry may have the ids by then.
     pub(super) fn has_doubtful_dead_letters(&self) -> bool {
         let plan = &self.task.plan;
         plan.dead_letter_topic.is_some() && plan.schemas.has_unknown()
     }
 
-    /// Flushes, and lets doubtful dead letters commit before the other internal partitions cover
-    /// their offsets. After a crash, such a record could otherwise be neither counted nor kept.
+    /// Flushes, committing any doubtful dead letters before the other internal partitions get their
+    /// offsets. Otherwise, after a crash, such a record could be neither counted nor dead-lettered.
     pub(super) async fn flush_in_order(&mut self, source_partition: i32) -> Result<(), JobError> {
         if self.has_doubtful_dead_letters() && self.may_flush().await? {
             let now_ms = (self.task.clock)();
@@ -41,7 +41,8 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// Prepares a flush. Returns false at the gate, and if the job is stopped before it is ready.
+    /// Runs any time scan that must precede a flush. Returns false if the watermark has reached the
+    /// gate, or if the job is stopped first.
     pub(super) async fn may_flush(&mut self) -> Result<bool, JobError> {
         Ok(self.scan_times_if_needed().await? && !self.is_at_gate())
     }
@@ -68,11 +69,11 @@ impl Running<'_> {
     }
 
     /// Takes the pending batches out of the combiner. Drops them, and all later ones, if a source
-    /// topic has grown: their watermark and their reports by the clock would pass the records of
-    /// the new partitions. The next combiner reads again what they covered.
+    /// topic has gained partitions: their watermarks and clock-driven results would overtake the
+    /// new partitions' records. The next combiner reads the dropped offsets again.
     ///
-    /// The metadata is checked after the records were read. So it has every partition that their
-    /// producers knew of.
+    /// The metadata is checked after the records were read, so it includes every partition that
+    /// their producers knew of.
     async fn take_batches(&mut self, now_ms: i64) -> Vec<PartialBatch> {
         self.follow_floor();
         self.combiner.omit_unchanged_ranges();

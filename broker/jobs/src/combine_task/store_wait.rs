@@ -1,8 +1,8 @@
 //! Waits for the records of a tiered source while its remote store is slow or fails.
 //!
-//! The task goes on flushing, so the windows before those records are reported. Their partition
-//! has unread records, so no later window ends. No other partition is read meanwhile: its windows
-//! would stay open, and could fill the state until merge takes nothing more.
+//! The task keeps flushing, so windows before those records are still emitted. Later windows cannot
+//! close, since the partition has unread records. No other partition is read meanwhile, because its
+//! windows would stay open and could fill merge's state to the limit.
 
 use streamgauge_physical_plan::events::split_source;
 use tokio::time::Instant;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::Running;
 use crate::source::remote_store::{self, RETRY_INTERVAL};
 
-/// A read that the store has failed.
+/// A read that failed in the remote store and is to be retried.
 pub(super) struct StoreWait {
     source: i32,
     offset: Option<i64>,
@@ -18,7 +18,7 @@ pub(super) struct StoreWait {
 }
 
 impl Running<'_> {
-    /// Call this if the store has failed the next read of a partition.
+    /// Schedules a retry after the remote store has failed a partition's next read.
     pub(super) fn begin_store_wait(&mut self, source: i32) {
         self.show_store_wait(source);
         self.store_wait = Some(StoreWait {
@@ -35,8 +35,8 @@ impl Running<'_> {
         self.task.pauses.set_of_store(Some(reason));
     }
 
-    /// True until it is time for the next attempt. The wait ends once the partition has advanced,
-    /// also by another broker's pre-aggregate.
+    /// True until the failed read is due for a retry. The wait ends once the partition has
+    /// advanced, which another broker's pre-aggregate can also cause.
     pub(super) fn awaits_store(&mut self) -> bool {
         let Some(wait) = &self.store_wait else {
             return false;

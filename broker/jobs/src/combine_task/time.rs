@@ -41,15 +41,15 @@ impl Running<'_> {
         let reached_ms = self.reached_ms();
         let is_reached = targets.iter().any(|target| *target <= reached_ms);
         if is_reached && self.combiner.due() == Due::Nothing {
-            // Another job waits for this time. Nothing else would pass it on before the next tick.
+            // Flush at once: another job awaits this time, and the next tick would be later.
             self.flushed_at_ms = i64::MIN;
         }
         Ok(())
     }
 
-    /// Nothing is due for state that stays down to the floor. But the floor follows the watermark,
-    /// which a partition without results holds back until somebody asks. Whole seconds save
-    /// requests.
+    /// The watermark to request so that the floor advances. State that is kept down to the floor
+    /// has no timers, and a source partition without results holds back the watermark until a time
+    /// is requested. Rounded down to whole seconds, to save requests.
     fn awaited_for_floor(&self) -> Option<i64> {
         let plan = &self.task.plan;
         let sources = self.task.sources.keys();
@@ -58,7 +58,9 @@ impl Running<'_> {
         (plan.sends_events() && plan.keeps_closed_windows()).then(|| time_ms - time_ms % 1_000)
     }
 
-    /// A later stage gets its time through all tasks of the first.
+    /// Passes the event time that each first-stage merge task needs to the combiner. This includes
+    /// the times that later stages await, since they get their watermark from all first-stage
+    /// tasks.
     fn note_awaited(&mut self) {
         let awaited = self.task.awaited.borrow_and_update();
         let first_stage = self.task.internals.len();
@@ -77,7 +79,7 @@ impl Running<'_> {
         least_ms.min(self.combiner.watermark())
     }
 
-    /// A version that ends at offsets reports all its windows once it is there.
+    /// Closes all windows of a version that ends at fixed offsets, once it has reached them.
     pub(super) fn close_at_the_end(&mut self) -> Result<(), CombineError> {
         let (combiner, mut sources) = (&mut self.combiner, self.task.sources.keys());
         if let Some(close_ms) = self

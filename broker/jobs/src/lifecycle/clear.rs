@@ -1,11 +1,10 @@
-//! Deletes or replaces the rows that earlier versions have left in a topic that a reset computes
-//! anew.
+//! Deletes or replaces the rows of earlier versions in a topic that a reset recomputes.
 //!
-//! Each key gets its last row in the staging topic, if there is one, or else a tombstone if its
-//! last record is a row of an earlier version. Those versions have ended and the new one stands
-//! still, so these keys and their order are fixed, and their records are those of one idempotent
-//! producer. A broker that is deposed meanwhile can therefore only repeat what its successor has
-//! written, and never overwrites a later row of the new version.
+//! For each key, this writes its last row from the staging topic, if any, or else a tombstone if
+//! its last record is a row of an earlier version. Those versions have ended and the new one is
+//! paused, so the keys and their order are fixed, and one idempotent producer writes all records. A
+//! deposed leader can therefore only repeat its successor's writes, and never overwrites a later
+//! row of the new version.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,7 +27,7 @@ const KEY_OVERHEAD_BYTES: usize = 200;
 pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
 const READ_BYTES_MAX: usize = 256 << 10;
 
-/// The kind of output whose producer id writes these records. Late records go to another topic.
+/// The output kind whose producer id is reused here. Its own late records go to another topic.
 pub(super) const LATE: usize = 1;
 
 pub(super) fn result_log(
@@ -49,7 +48,7 @@ pub(super) fn staged_log(
     (job.cluster.log(staging.topic_id, partition)).ok_or_else(offline)
 }
 
-/// Clears one partition of a derived topic for the version with this first producer id.
+/// Writes tombstones for a derived partition's rows from producers before `first_producer_id`.
 pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), JobError> {
     let replacement = Replacement {
         log,
@@ -60,13 +59,14 @@ pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), 
     replacement.write(|_| true).await
 }
 
-/// Gives the derived topic the rows of the staging topic, and no others.
+/// Replaces all rows of the derived topic with those of the staging topic.
 pub(super) async fn replace_rows(
     job: &JobContext,
     spec: &JobSpec,
     staging: TopicInfo,
 ) -> Result<(), JobError> {
-    // A key that moves is deleted in its old partition before it appears in the new one.
+    // If keys change partitions, write all tombstones in a first round, so that a key is deleted in
+    // its old partition before it appears in the new one.
     let rounds: [fn(&Key) -> bool; 2] = [|key| key.staged.is_none(), |_| true];
     for is_due in rounds
         .into_iter()
@@ -99,7 +99,8 @@ impl Replacement<'_> {
         let producer_id = producer_id(self.first_producer_id, 0, LATE);
         let mut from = Bytes::new();
         loop {
-            // The sequence comes first. If another broker appends after it, the log refuses ours.
+            // Read the sequence first, so that our append fails if another broker appends
+            // meanwhile.
             let last = log.last_sequence(producer_id).await?;
             let keys = self.read(from).await?;
             if log.last_sequence(producer_id).await? != last {
@@ -131,7 +132,7 @@ impl Replacement<'_> {
         }
     }
 
-    /// The keys from `from` on that have yet to get their record.
+    /// Collects the keys from `from` onwards that still need a staged row or a tombstone.
     async fn read(&self, from: Bytes) -> Result<Keys, JobError> {
         let (mut keys, first_producer_id) = (Keys::default(), self.first_producer_id);
         if let Some(staged) = &self.staged {
@@ -152,7 +153,7 @@ impl Replacement<'_> {
             &**self.log,
             0..self.log.stable_offset(),
             |producer_id, record| {
-                // The cluster gives out producer ids in ascending order.
+                // Producer ids are allocated in ascending order.
                 let is_earlier = producer_id < first_producer_id;
                 keys.update(record, &from, |key| {
                     key.staged
@@ -167,14 +168,16 @@ impl Replacement<'_> {
     }
 }
 
-/// Clears one partition of rows that were appended. `internal` is the new version's first log.
+/// Clears a partition of append-only rows by advancing its log start offset. `internal` is the new
+/// version's first internal partition.
 pub async fn delete_records(
     log: &Arc<dyn JobLog>,
     internal: &Arc<dyn JobLog>,
 ) -> Result<(), JobError> {
     log.catch_up().await?;
     let end = log.high_watermark();
-    // The version writes its start mark before any row, also on another broker.
+    // A version writes its start mark before any row, so an empty log proves that it has not begun
+    // on any broker.
     internal.catch_up().await?;
     if internal.high_watermark() > 0 {
         return Err(JobError::Retry(
@@ -188,16 +191,16 @@ pub(super) fn next_sequence(sequence: i32) -> i32 {
     sequence.wrapping_add(1) & i32::MAX
 }
 
-/// A range of keys, without those that need no record.
+/// The keys in one range that need a record written.
 #[derive(Default)]
 struct Keys {
     by_key: BTreeMap<Bytes, Box<Key>>,
     bytes: usize,
-    /// The first key that did not fit.
+    /// The first key that exceeded the memory limit, at which the next pass starts.
     until: Option<Bytes>,
 }
 
-/// The record that a key needs.
+/// The record to write for a key.
 #[derive(Default)]
 struct Key {
     staged: Option<Record>,
@@ -212,7 +215,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// `None` for a tombstone.
+    /// Copies a row. Returns `None` for a tombstone.
     pub fn copy_of(row: &RecordRef<'_>) -> Option<Record> {
         let headers = row.headers.flatten();
         Some(Record {
@@ -222,8 +225,9 @@ impl Record {
         })
     }
 
-    /// It has the row's timestamp, by which a rollup finds the window. That of a single row also
-    /// has its value in a header, since charts and rules retract it by its columns.
+    /// Builds the tombstone for a row. It keeps the row's timestamp, by which a rollup finds the
+    /// window. For a row with a row id, a header carries the old value, since charts and rules
+    /// retract such a row by its columns.
     fn tombstone_of(row: &RecordRef<'_>) -> Option<Record> {
         let value = row.value?;
         let has_json = row.key.is_some_and(has_row_id) && value.starts_with(b"{");
@@ -286,7 +290,7 @@ impl Keys {
     }
 }
 
-/// Passes on the records at these offsets, each with the first generation of its producer id.
+/// Calls `visit` for each record in `offsets`, with its producer id without the generation.
 pub(super) async fn visit_records(
     log: &dyn JobLog,
     offsets: Range<i64>,

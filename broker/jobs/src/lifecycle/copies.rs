@@ -1,9 +1,9 @@
-//! Repeats the revisions of a window in the partitions that have a copy of it.
+//! Replicates revisions of a window's result to the partitions that hold a copy of it.
 //!
 //! When a reset moves a key to another partition, `sweep.rs` leaves a copy of each of its windows
-//! in the old one: readers take partitions in any order, so a tombstone there could delete the new
-//! result. For the same reason, a copy must follow each revision. The job's tasks never write the
-//! key to that partition, so they need not stand still for this.
+//! in the old one: consumers read partitions in any order, so a tombstone there could delete the
+//! new result. For the same reason, each revision must also update the copy. The job's tasks never
+//! write the key to the old partition, so they need not pause for this.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use crate::merge::output::producer_id;
 use crate::partitions::log::JobLog;
 use crate::spec::{JobContext, JobSpec};
 
-/// One pass over the topic repeats the revisions at so many offsets of a partition.
+/// The number of a partition's offsets whose revisions are replicated in one pass.
 const PASS_OFFSETS: i64 = if cfg!(test) { 3 } else { 16_384 };
-/// Revisions gather for this long, since each pass reads the topic from the oldest of them on.
+/// How long to batch revisions, since each pass reads the topic from the oldest one onwards.
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timestamp and the key of a result.
@@ -33,14 +33,14 @@ type Revisions = BTreeMap<Identity, Option<Record>>;
 pub(super) struct Copies<'v> {
     job: &'v JobContext,
     spec: &'v JobSpec,
-    /// Each partition, with the offset up to which its revisions have been repeated.
+    /// Each derived partition, with the offset up to which its revisions were replicated.
     logs: Vec<(Arc<dyn JobLog>, Option<i64>)>,
-    /// No later result has a copy.
+    /// The greatest timestamp of a result that can have a copy.
     moved_to_ms: i64,
 }
 
 impl<'v> Copies<'v> {
-    /// `None` if the version has moved no key.
+    /// Opens the derived partitions. Returns `None` if the version has moved no key.
     pub fn open(job: &'v JobContext, spec: &'v JobSpec) -> Result<Option<Self>, JobError> {
         let gaps = job.cluster.job_gaps(spec.derived.topic_id);
         let Some(moved_to_ms) = gaps.moved_to_ms(spec.version.number) else {
@@ -55,7 +55,7 @@ impl<'v> Copies<'v> {
         }))
     }
 
-    /// Returns only after an error.
+    /// Updates the copies whenever the topic gets new records. Returns only on an error.
     pub async fn keep_current(&mut self) -> Result<(), JobError> {
         let waiter = Arc::new(Notify::new());
         loop {
@@ -66,7 +66,7 @@ impl<'v> Copies<'v> {
         }
     }
 
-    /// Repeats the revisions that the topic has now.
+    /// Replicates all revisions that are currently in the topic.
     pub async fn update(&mut self) -> Result<(), JobError> {
         for partition in 0..self.logs.len() {
             let (log, read_to) = self.logs[partition].clone();
@@ -83,7 +83,8 @@ impl<'v> Copies<'v> {
                     revised.extend(identity.map(|it| (it, None)));
                 })
                 .await?;
-                // A log takes our batch for a duplicate if a deposed broker's had its sequences.
+                // Repeat until nothing is stale: a log drops our batch as a duplicate if a deposed
+                // leader has used the same sequence numbers.
                 while self.repeat(partition, from, &mut revised).await? {}
                 from = next;
             }
@@ -92,8 +93,9 @@ impl<'v> Copies<'v> {
         Ok(())
     }
 
-    /// An offset before which the version's results were in the order of time, and so were copied
-    /// by the reset itself. Those with the last timestamp may have been revised since.
+    /// The offset at which to start searching for revisions. Before it, the version's results are
+    /// in time order, so the reset itself has copied them. It precedes the results with the last
+    /// such timestamp, which may have been revised since.
     async fn first_revision(&self, log: &dyn JobLog, end: i64) -> Result<i64, JobError> {
         let (mut newest_ms, mut first, mut is_in_order) = (i64::MIN, end, true);
         visit_records(log, 0..end, |writer, record| {
@@ -112,8 +114,8 @@ impl<'v> Copies<'v> {
         Ok(first)
     }
 
-    /// Gives the copies of these results their last record in a partition, from an offset on.
-    /// Returns true if that has taken a write.
+    /// Updates the copies of the `revised` results to their last record in `partition` at or after
+    /// offset `from`. Returns true if anything was written.
     async fn repeat(
         &self,
         partition: usize,
@@ -123,7 +125,7 @@ impl<'v> Copies<'v> {
         let Some(&(oldest_ms, _)) = revised.keys().next() else {
             return Ok(false);
         };
-        // The sequences come first. If another broker appends after them, the logs refuse ours.
+        // Read the sequences first, so that our appends fail if another broker appends meanwhile.
         let mut sequences = Vec::new();
         for (log, _) in &self.logs {
             let last = log.last_sequence(self.producer_id()).await?;
@@ -186,7 +188,7 @@ impl<'v> Copies<'v> {
         Ok(())
     }
 
-    /// `None` for a record that has no copy.
+    /// The record's timestamp and key, or `None` if it cannot have a copy.
     fn identity(&self, record: &RecordRef<'_>) -> Option<Identity> {
         let key = record
             .key
@@ -198,7 +200,8 @@ impl<'v> Copies<'v> {
         producer_id(self.spec.first_producer_id, 0, LATE)
     }
 
-    /// The cluster gives out producer ids in ascending order.
+    /// True if `writer` is the producer id of one of this version's tasks. Ids are allocated in
+    /// ascending order.
     fn is_task(&self, writer: i64) -> bool {
         writer >= self.spec.first_producer_id && writer != self.producer_id()
     }

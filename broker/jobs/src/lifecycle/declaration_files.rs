@@ -1,4 +1,4 @@
-//! Finds the files of declarations in directories, and reads them as editors save them.
+//! Finds declaration files in directories, and decodes the text encodings that editors use.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,7 +11,7 @@ use streamgauge_logical_plan::declaration::DECLARATION_BYTES_MAX;
 pub enum Depth {
     /// Only the files in a directory itself.
     Top,
-    /// Also those of its subdirectories, except hidden ones such as `.git`.
+    /// Also the files in subdirectories, except hidden directories such as `.git`.
     Recursive,
 }
 
@@ -36,7 +36,7 @@ pub fn files_with_scripts(path: &Path, depth: Depth) -> Vec<PathBuf> {
     }
 }
 
-/// The YAML and SQL files below these paths that are not read at this depth.
+/// The YAML and SQL files under `paths` that are not read at the given `depth`.
 pub fn skipped_files(paths: &[PathBuf], depth: Depth) -> io::Result<Vec<PathBuf>> {
     let (mut seen, mut skipped) = (BTreeSet::new(), Vec::new());
     for path in paths {
@@ -56,7 +56,7 @@ pub fn skipped_files(paths: &[PathBuf], depth: Depth) -> io::Result<Vec<PathBuf>
 
 fn files_below(root: &Path, depth: Depth) -> io::Result<Vec<PathBuf>> {
     let (mut files, mut directories) = (Vec::new(), vec![root.to_owned()]);
-    // Symbolic links can form cycles.
+    // Track visited directories, since symbolic links can form cycles.
     let mut seen = BTreeSet::from([identity(root)]);
     while let Some(directory) = directories.pop() {
         let entries = fs::read_dir(&directory).map_err(|error| match directory == root {
@@ -82,7 +82,7 @@ fn files_below(root: &Path, depth: Depth) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Equal for all paths of one file.
+/// The canonical path, which is the same for all paths of one file.
 pub(super) fn identity(path: &Path) -> PathBuf {
     fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
 }
@@ -101,7 +101,7 @@ fn has_extension(file: &Path, wanted: &str) -> bool {
         .is_some_and(|it| it.eq_ignore_ascii_case(wanted))
 }
 
-/// `-` is stdin.
+/// Reads and decodes a declaration file. The path `-` means stdin.
 pub fn read_text(path: &Path) -> io::Result<String> {
     let input: Box<dyn Read> = if path == Path::new("-") {
         Box::new(io::stdin())

@@ -1,5 +1,5 @@
-//! Declarations in files, and what has to change so that a topic is as declared. Both `apply -f`
-//! and a broker's `streamgauge.declarations.dir` go by this.
+//! Reads declarations from files, and works out the changes that make a topic match them. Used by
+//! both `apply -f` and a broker's `streamgauge.declarations.dir`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,34 +16,35 @@ use streamgauge_logical_plan::declaration::{Dashboard, Declaration, PlainTopic, 
 
 use super::declaration_files::{Depth, files_of, identity, is_script, read_text};
 
-/// Why a job does not get an existing topic.
+/// The error for declaring a job on an existing topic that has other producers' records.
 pub const ADOPTION_REFUSED: &str = "it exists without a job, and has records of other producers. \
     Give the job another name; or, to mix its results with those records, use apply --force or \
     the config aggregation.adopted=true";
-/// Why a derived topic cannot be declared as a plain one.
+/// The error for declaring an existing derived topic as a plain topic.
 pub const HAS_JOB: &str = "it has a job, and the file declares none; to delete the job and keep \
     the topic, use job detach";
 
-/// The jobs, dashboards and plain topics of some files.
+/// The jobs, dashboards and plain topics declared in a set of files.
 #[derive(Debug, Default)]
 pub struct Resources {
     pub declared: Declared,
-    /// Each with its file. None has the name of a job.
+    /// The plain topics, each with its file name. None has the same name as a job.
     pub topics: Vec<(String, PlainTopic)>,
-    /// The errors that have a place, by their lines in [`Declared::validation_errors`].
+    /// The errors with a source location, keyed by their text in [`Declared::validation_errors`].
     located: BTreeMap<String, Diagnostic>,
-    /// By file. Stdin cannot be read again.
+    /// The text of each file, kept for error messages because stdin cannot be read again.
     texts: BTreeMap<String, String>,
 }
 
 impl Resources {
-    /// See [`Declared::read`].
+    /// Like [`Declared::read`], but also reads plain topics, and takes a `depth`.
     pub fn read(paths: &[PathBuf], depth: Depth) -> Resources {
         let (mut all, mut seen) = (Resources::default(), BTreeSet::new());
         for path in paths {
             let error = match files_of(path, depth) {
                 Ok(files) if !files.is_empty() => {
-                    // A script's name is that of its topic, so each link to one is another job.
+                    // Deduplicate files, except scripts: a script's name is its topic's name, so
+                    // each link to it is a separate job.
                     let files = files
                         .iter()
                         .filter(|it| is_script(it) || seen.insert(identity(it)));
@@ -67,7 +68,7 @@ impl Resources {
         all
     }
 
-    /// Checks the names and values of all configs, as far as that needs no broker.
+    /// Validates the names and values of all configs, as far as possible without a broker.
     pub fn check_configs(&mut self) {
         let of_jobs = self
             .declared
@@ -126,7 +127,8 @@ impl Resources {
             Err(errors) => return self.add_errors(errors),
         };
         for mut job in documents.declarations {
-            // In this way, an export has the configs in force without changing the job's text.
+            // A topic document with only configs overrides those of its job. An export can thus
+            // carry the effective configs without changing the job's text.
             let overrides = topics.iter().position(|it| {
                 it.topic == job.topic && it.partitions.is_none() && it.replication_factor.is_none()
             });
@@ -169,12 +171,12 @@ fn config_error(name: &str, value: &str) -> Option<String> {
     Some(format!("unknown topic config ({advice})"))
 }
 
-/// The jobs and dashboards of some files.
+/// The jobs and dashboards declared in a set of files.
 #[derive(Debug, Default)]
 pub struct Declared {
-    /// Each with its file, and no topic twice.
+    /// The jobs, each with its file name. Their topics are unique.
     pub declarations: Vec<(String, Declaration)>,
-    /// Each with its file, and no name twice.
+    /// The dashboards, each with its file name. Their names are unique.
     pub dashboards: Vec<(String, Dashboard)>,
     /// The validation errors, each in one line that begins with the file.
     pub validation_errors: Vec<String>,
@@ -187,14 +189,14 @@ impl Declared {
         Resources::read(paths, Depth::Top).declared
     }
 
-    /// The declaration of a topic, if it is here.
+    /// Finds the declaration of a topic.
     pub fn find(&self, topic: &str) -> Option<&Declaration> {
         let mut declarations = self.declarations.iter();
         let found = declarations.find(|(_, declaration)| declaration.topic == topic);
         found.map(|(_, declaration)| declaration)
     }
 
-    /// Checks alert rules whose results are declared in another file.
+    /// Checks alert rules against source jobs from other files, and removes the invalid ones.
     fn check_rules(&mut self) -> Vec<Diagnostic> {
         let mut found = Vec::new();
         let is_good = |(_, declaration): &(String, Declaration)| match check_rules_among(
@@ -242,7 +244,7 @@ impl Declared {
     }
 }
 
-/// The configs of a derived topic: the declaration, word for word, and those that it lists.
+/// The configs of a derived topic: the declaration's verbatim text, and the configs it lists.
 pub fn configs_of(declaration: &Declaration) -> BTreeMap<String, String> {
     let listed = declaration.configs.iter();
     let mut configs: BTreeMap<String, String> = listed
@@ -252,7 +254,7 @@ pub fn configs_of(declaration: &Declaration) -> BTreeMap<String, String> {
     configs
 }
 
-/// The `wanted` configs that are not in force, however their values are written.
+/// The `wanted` configs that differ from those `in_force`, comparing parsed values.
 pub fn differing(mut wanted: ConfigMap, in_force: &ConfigMap) -> ConfigMap {
     wanted.retain(|name, new| {
         let value = |text: &str| match name.as_str() {
@@ -277,8 +279,8 @@ pub fn differing(mut wanted: ConfigMap, in_force: &ConfigMap) -> ConfigMap {
     wanted
 }
 
-/// The topics of the SQL scripts that lie in the directories among `paths`, each with its file.
-/// [`Declared::read`] leaves these out, since a directory may hold SQL for other programs.
+/// The file name and topic of each SQL script in the directories among `paths`. [`Declared::read`]
+/// skips these, since a directory may hold SQL for other programs.
 pub fn scripts_in_directories(paths: &[PathBuf]) -> Vec<(String, String)> {
     let entries = paths.iter().filter_map(|path| fs::read_dir(path).ok());
     let files = entries

@@ -16,7 +16,7 @@ pub async fn report_new_topics(
     version: &Version,
 ) -> Result<(), String> {
     let text = &version.declaration;
-    // During a handover, the cut has no offsets for a new topic. It is added afterwards.
+    // Do not add topics during a handover, since its cut has no offsets for them.
     let is_next = matches!(topic.versions.all(), [earlier @ .., newest]
         if newest == version && (earlier.is_empty() || unmatched_pattern(text).is_some()));
     if !is_next || !has_patterns(text) {

@@ -1,4 +1,4 @@
-//! Stores what a version of a job has lost in the metadata, where it outlives the version.
+//! Stores a job version's losses in the cluster metadata, where they outlive the version.
 
 use std::time::Duration;
 
@@ -12,9 +12,10 @@ use crate::spec::{JobContext, JobSpec};
 use crate::state::internal::StartMark;
 use crate::status::StatusCell;
 
-/// A job that stays behind retention misses records all the time.
+/// The minimum time between writes, since a job that lags behind retention loses records
+/// continuously.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
-/// While new windows are marked all the time, the interval between their writes doubles up to this.
+/// The write interval doubles up to this while windows keep being marked incomplete.
 const MARK_INTERVAL_MAX: Duration = Duration::from_secs(32);
 
 pub(super) struct Gaps<'v> {
@@ -25,7 +26,7 @@ pub(super) struct Gaps<'v> {
 }
 
 impl Gaps<'_> {
-    /// Stores each new gap and mark. Neither waits for the other's interval. Never returns.
+    /// Stores new missed offsets and incomplete-window marks, on independent timers. Never returns.
     pub async fn keep_stored(self) {
         tokio::join!(self.keep_missed_stored(), self.keep_marks_stored());
     }
@@ -53,7 +54,8 @@ impl Gaps<'_> {
             };
             let stored = marks();
             if self.retried(|| self.store_marks()).await {
-                // A loss among the first records of a window looks major until the others arrive.
+                // End the wait early if the stored marks overstate a loss: a loss among a window's
+                // first records looks major until the other records arrive.
                 let end = Instant::now() + interval;
                 sleep(STORE_INTERVAL).await;
                 while Instant::now() < end && !stored.overstates(&marks()) {
@@ -79,7 +81,7 @@ impl Gaps<'_> {
         }
     }
 
-    /// Does nothing if the metadata has the version's gaps, or cannot hold any.
+    /// Stores the version's gaps once, unless the metadata already has them or cannot hold any.
     pub async fn store(&self) -> Result<(), String> {
         self.store_missed().await?;
         self.store_marks().await.map(drop)
@@ -97,7 +99,7 @@ impl Gaps<'_> {
         self.change(has_marks.then(|| self.incomplete())).await
     }
 
-    /// Returns false if there is nothing to write.
+    /// Writes `change` to the metadata. Returns false if it would change nothing.
     async fn change(&self, change: Option<JobGapChange>) -> Result<bool, String> {
         let (cluster, topic_id) = (&self.job.cluster, self.spec.derived.topic_id);
         let stored = cluster.job_gaps(topic_id);
@@ -138,7 +140,7 @@ impl Gaps<'_> {
         self.start.start_offsets.iter().all(|offset| *offset == 0)
     }
 
-    /// `None` unless the version is a reset that has replaced the earlier results.
+    /// The time from which a reset has replaced the earlier results, or `None` if it has not.
     fn recomputed_from_ms(&self) -> Option<i64> {
         let version = &self.spec.version;
         let is_reset = matches!(&version.begin, Begin::Reset(from) if *from != Position::Latest);

@@ -46,7 +46,7 @@ pub struct HandoverTask {
     pub scope: Scope,
     pub merges: Vec<MergeHandle>,
     pub links: MergeLinks,
-    /// The greatest watermark that combine may pass on.
+    /// The highest watermark that combine may send to merge.
     pub watermark_max: watch::Sender<i64>,
 }
 
@@ -60,7 +60,7 @@ impl HandoverTask {
             failed = self.keep_copies_current() => failed?,
             () = self.gaps().keep_stored() => {}
         }
-        // A paused job must show its loss marks. If storing them fails, its next start does it.
+        // Store the gaps, so that a paused job shows its losses. On failure, its next start does.
         drop(tokio::time::timeout(LAST_STORE_TIMEOUT, self.gaps().store()).await);
         Ok(())
     }
@@ -151,7 +151,7 @@ impl HandoverTask {
                 return Ok(Step::Offsets(self.offsets(&self.states(|_| true).await?)));
             }
             HandoverPhase::Pass => {
-                // If all results of a group share one key, none may be written after the next
+                // If a group's results share one key, wait for all, so that none follows the next
                 // version's.
                 let next = end.filter(|_| !self.job.plan.keeps_latest_only());
                 let time_ms = next.map_or(last_result_ms, |cut| {
@@ -209,7 +209,7 @@ impl HandoverTask {
 
     /// Waits until the version has processed the records that its sources have now.
     async fn read_to_ends(&self) -> Result<Vec<MergeState>, JobError> {
-        // The source statuses of the previous epoch would not show that this epoch has flushed.
+        // Clear the previous epoch's source statuses, so that new ones prove a flush in this epoch.
         self.links.status.update(|status| status.sources.clear());
         let mut ends = Vec::new();
         for source in self.sources() {
@@ -233,7 +233,7 @@ impl HandoverTask {
                 } else {
                     *end
                 };
-                // A task that is paused at a limit has not applied all that was read.
+                // Check what was applied, not read: a task paused at a limit has input left.
                 account.end_offset.saturating_sub(account.waiting) >= end.unsigned_abs()
             })
         };
@@ -243,8 +243,8 @@ impl HandoverTask {
         self.states(|_| true).await
     }
 
-    /// Waits a limited time for this version to pass the results of the earlier ones. Returns false
-    /// if it has replaced them all already.
+    /// Waits a limited time for this version to pass the newest stale result of earlier versions.
+    /// Returns false if no stale results are left.
     async fn reach_stale_results(&self) -> Result<bool, JobError> {
         let Some(newest_ms) = self.newest_stale_ms().await? else {
             return Ok(false);
@@ -252,7 +252,8 @@ impl HandoverTask {
         self.reach_soon(newest_ms).await.map(|()| true)
     }
 
-    /// Waits a limited time for results that the earlier version may have emitted by the clock.
+    /// Like `reach`, but with a timeout, since the earlier version may have emitted results up to
+    /// `time_ms` by the clock.
     async fn reach_soon(&self, time_ms: i64) -> Result<(), JobError> {
         let idle = Duration::from_millis(self.job.plan.idle_timeout_ms.unsigned_abs());
         let patience = REPLACING_PATIENCE
@@ -273,7 +274,7 @@ impl HandoverTask {
     ) -> Result<Vec<MergeState>, JobError> {
         let first_stage = self.first_stage();
         let is_ready = |before: &[MergeState], state: &MergeState| {
-            // A task that is paused at a limit responds although it has input left.
+            // Compare source positions, since a task paused at a limit responds with input left.
             let has_all = || {
                 let positions = before.iter().map(|it| it.source_position);
                 positions.take(first_stage).min() <= Some(state.source_position)
@@ -298,7 +299,7 @@ impl HandoverTask {
 
     /// Waits until all results up to this time are written, and the watermarks satisfy `suffices`.
     async fn reach(&self, time_ms: i64, suffices: impl Fn(i64) -> bool) -> Result<(), JobError> {
-        // This may take hours, and polling the status is cheaper than polling the tasks.
+        // Poll the status first: this may take hours, and polling the tasks costs more.
         loop {
             if time_ms < (self.job.config.clock)() {
                 self.links.derived_times.ask(0, time_ms);
@@ -340,7 +341,7 @@ impl HandoverTask {
             .all(|source| Some(self.covered(state, source)) >= self.scope.reads_to.of(source))
     }
 
-    /// The source offsets at and after which no internal partition has applied a record.
+    /// For each source partition, the highest offset that any internal partition has reached.
     fn offsets(&self, states: &[MergeState]) -> Offsets {
         let (topic_ids, mut offsets) = (self.spec.input_ids(), Offsets::default());
         for (source, state) in self
@@ -363,12 +364,13 @@ impl HandoverTask {
         let new = catalogue::plan(next).unwrap_or_else(|| Arc::clone(&self.job.plan));
         let mut offsets = self.offsets(states);
         if let (Begin::Cut(own), 1..) = (&self.spec.version.begin, old.look_back_ms()) {
-            // The version may still be reading the records before its own cut.
+            // Keep the offsets at or past this version's own cut, as it may still be reading before
+            // it.
             let mut handed_over = own.offsets.clone();
             handed_over.0.retain(|id, _| offsets.0.contains_key(id));
             offsets = offsets.max(&handed_over);
         }
-        // Each task of a rollup has read only the results of some keys.
+        // Take the maximum, since each task of a rollup reads the results of only some keys.
         let newest_ms = states.iter().filter_map(|it| it.newest_result_ms).max();
         let standing = Standing {
             offsets,
@@ -394,7 +396,7 @@ impl HandoverTask {
         cut
     }
 
-    /// The latest event time that a merge task knows of.
+    /// The latest event time that a merge task may have seen.
     fn latest_ms(&self, state: &MergeState, newest_result_ms: Option<i64>) -> Option<i64> {
         let plan = &self.job.plan;
         let now_ms = (self.job.config.clock)();
@@ -406,7 +408,7 @@ impl HandoverTask {
                     .filter(|watermark| *watermark > WATERMARK_MIN);
                 let after =
                     |bound_ms: i64| Some(watermark?.saturating_add(bound_ms).saturating_add(1));
-                // An upstream job's progress raises the watermark too, so its disorder is only a
+                // An upstream job's progress also raises the watermark, so this is only an upper
                 // bound.
                 let of_results = match self.spec.inputs.get(split_source(*source).0)?.time {
                     TimeSpec::Results {
@@ -421,24 +423,24 @@ impl HandoverTask {
                 let of_results = newest_result_ms
                     .map(|newest_ms| newest_ms.saturating_add(1))
                     .or(of_results);
-                // The watermark may be far behind the history that was read, and events have no
-                // panes.
+                // Assume the current time while history is unread: the watermark may be far behind
+                // the records that were read, and events have no panes.
                 let is_held =
                     plan.sends_events() && offset_range.to_offset < self.start.stored_to(*source);
                 let of_history = is_held.then_some(now_ms);
                 after(plan.max_out_of_orderness_ms).max(of_results.max(of_history))
             });
-        // The bound on out-of-orderness may have been greater when these records were read.
+        // Include open panes: the out-of-orderness bound may have been greater when they were read.
         let of_panes = state.open_panes.iter().map(|pane| match plan.window {
             WindowAssigner::Session(_) => pane.end().saturating_sub(plan.window.reach_ms()),
             _ => pane.start(),
         });
-        // The watermark does not follow a record that is ahead of the clock.
+        // Include `newest_ms`, since the watermark ignores records that are ahead of the clock.
         of_watermarks.chain(of_panes).chain(state.newest_ms).max()
     }
 
-    /// Keeps combine's watermark behind the earlier versions, until it has reached them or the ends
-    /// of the sources.
+    /// Holds combine's watermark behind that of the earlier versions. Returns once this version has
+    /// caught up with them or has read its sources to the end.
     async fn catch_up(&self) {
         // The windows that end before the time of a reset are left to the earlier versions.
         let theirs_to_ms = match self.spec.version.begin {
@@ -473,8 +475,8 @@ impl HandoverTask {
                 if earlier.reported_ms > reported_ms || (self.job.config.clock)() < wanted_ms {
                     (reported_ms, advanced_at) = (earlier.reported_ms, Instant::now());
                 }
-                // A stuck earlier version will never write the windows before the first complete
-                // one.
+                // If an earlier version is stuck, stop waiting for the windows before the first
+                // complete one, since it will never write them.
                 let is_stuck = advanced_at.elapsed() > IDLE_TIMEOUT_MAX + EARLIER_PATIENCE;
                 let needed_ms = if is_stuck { theirs_to_ms } else { wanted_ms };
                 if has_read && has_merged && earlier.reported_ms >= needed_ms {
@@ -520,8 +522,8 @@ impl HandoverTask {
 
 /// The progress of the versions before a reset.
 struct Earlier {
-    /// They write no more results up to this time.
+    /// The earlier versions write no more results up to this time.
     complete_ms: i64,
-    /// They have emitted all windows up to this time.
+    /// The earlier versions have emitted all windows up to this time.
     reported_ms: i64,
 }

@@ -1,5 +1,5 @@
-//! Runs one version of a job on the job leader: the combine task, the merge tasks or their places
-//! on other brokers, and the handover task.
+//! Runs one version of a job on the job leader: the combine task, the merge tasks or their proxies
+//! for other brokers, and the handover task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,23 +35,23 @@ use crate::state::internal::Fence;
 use crate::state::scan::{Found, scan};
 use crate::status::{Askable, JobState, StatusCell};
 
-/// How often a running job may have something for the log.
+/// How often to check whether warnings about late or unreadable records are due.
 const REMIND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often to check whether the logs of a running job still work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often to ask the leaders of the sources for their ends, and how many at a time.
+/// How often to fetch the sources' end offsets from their leaders, and how many at a time.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 const CONFIRMS_IN_FLIGHT_MAX: usize = 32;
 
-/// How long a job that stops waits for merge to write the rows that a backlog has held back.
+/// How long a stopping job waits for merge to write the rows held back during a backlog.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(2);
 
 type Tasks = JoinSet<Result<(), JobError>>;
 
-/// Runs a job until it is stopped (`Ok`) or cannot go on. A job that has to wait for an upgrade of
-/// this broker, or for space on its disk, does that here.
+/// Runs a job until it is stopped (`Ok`) or fails. If the job needs a broker upgrade or free disk
+/// space, this function does the waiting.
 pub async fn run_job(
     spec: JobSpec,
     job: JobContext,
@@ -72,7 +72,7 @@ pub async fn run_job(
             drop(stop.wait_for(|stop| *stop).await);
             return Ok(());
         }
-        // Each restart would restore the job's state, only to be refused again.
+        // Wait for space, since each restart would restore the state only to fail again.
         Err(JobError::Storage(reason, Outage::DiskSpace)) => {
             status.note_outage(Outage::DiskSpace, reason);
             wait(reason, reason);
@@ -83,7 +83,8 @@ pub async fn run_job(
                 }
             }
         }
-        // A search for the job's first offsets, or for its last outputs. Combine waits by itself.
+        // The remote store failed in a search for the job's first offsets or last outputs. Combine
+        // handles such outages itself.
         Err(JobError::Storage(reason, outage)) => {
             let shown = remote_store::reason(None);
             status.note_outage(*outage, &shown);
@@ -132,7 +133,7 @@ async fn run(
         }
         result
     };
-    // Tasks that do not end in time are dropped with the set.
+    // Tasks that do not end in time are aborted when the `JoinSet` is dropped.
     let rest = tokio::time::timeout(STOP_TIME_MAX, rest)
         .await
         .unwrap_or(Ok(()));
@@ -163,7 +164,7 @@ async fn start(
     } = job;
     let refusal = status.outage().filter(|it| it.0 == Outage::DiskSpace);
     let opening = Opening { cluster, status };
-    // The merge tasks take over when they are created.
+    // Count this job as restoring until its merge tasks exist and hold their own guards.
     let _restoring = cluster.state_budget().begin_restore();
     let (mut sources, mut times) = (BTreeMap::new(), Vec::new());
     for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
@@ -181,7 +182,7 @@ async fn start(
     let found = scan(first_internal).await?;
     check_partitions(&spec, plan, &found)?;
     let logs = opening.job_logs(&spec, plan, internals.clone()).await?;
-    // The start mark says that this is done.
+    // Clear the topic only if the internal log is empty: a start mark proves that it was done.
     if spec.version.clears_topic() && found.end_offset == 0 {
         for log in opening.logs(&spec.name, spec.derived).await? {
             match spec.version.clearing() {
@@ -233,12 +234,13 @@ async fn start(
         try_join_all(logs.internals.iter().map(|log| log.append(batch.clone()))).await?;
     }
 
-    // If this broker leads the first internal partition no longer, the job is about to be stopped.
+    // The default is used only if this broker has lost leadership, and so is about to stop the job.
     let derived_times = first_internal.derived_times().unwrap_or_default();
     derived_times.clear();
     let links = MergeLinks::new(&spec, plan, Arc::clone(status), derived_times);
     let has_combine = spec.phase.reads() && spec.gate != Gate::Shut;
-    // Only a write shows whether another broker has space again. Combine ends this wait.
+    // Keep a disk-full status until combine clears it, since only a write shows whether another
+    // broker has space again.
     links
         .pauses
         .set_of_disk(refusal.filter(|_| has_combine).map(|it| it.1));
@@ -324,7 +326,7 @@ async fn start(
     Ok(tasks)
 }
 
-/// Fails unless the internal topic has the partitions that the version can have.
+/// Fails if the internal topic's partition count does not fit the version's plan.
 fn check_partitions(spec: &JobSpec, plan: &Plan, found: &Found) -> Result<(), JobError> {
     let partitions = spec.internal.partitions;
     let fits = match plan.layout() {
@@ -361,13 +363,14 @@ async fn release_rows(
         let _ = combined.await;
         written_states(&merges, |_, _| true).await
     };
-    // Otherwise the job's next start writes these rows.
+    // On a timeout, the job's next start writes the held rows.
     drop(tokio::time::timeout(RELEASE_TIME_MAX, applied).await);
     stop_merges.send_replace(true);
     Ok(())
 }
 
-/// `first` and `found` are those of the first internal partition.
+/// Spawns a merge task or its proxy for each internal partition. `first` and `found` belong to the
+/// first partition.
 fn start_merges(
     tasks: &mut Tasks,
     job: &JobContext,
@@ -395,7 +398,7 @@ fn start_merges(
             requests: requests_tx,
             applied: Arc::clone(&links.applied),
         });
-        // Alert rules get few records, and the page asks their tasks here what is usual.
+        // Alert rule tasks always run locally: they get few records, and serve the UI's forecasts.
         if partition == 0 || job.plan.rules.is_some() {
             tasks.spawn(
                 setup
@@ -458,8 +461,8 @@ async fn source_time(
     })
 }
 
-/// Notes when the sources were last known to be as long here as on their leaders. A replica that
-/// gets no more records, or has no leader, would otherwise pass for a quiet source.
+/// Periodically records when the local source replicas were last caught up with their leaders. A
+/// stalled or leaderless replica would otherwise look like an idle source.
 async fn confirm_sources(
     sources: Vec<Arc<dyn JobLog>>,
     status: Arc<StatusCell>,
@@ -490,8 +493,8 @@ async fn confirm_sources(
     Ok(())
 }
 
-/// Runs until the job is told to stop, and fails if one of the logs does. A task that waits for
-/// such a log would wait for ever.
+/// Checks the logs periodically until the job is stopped, and fails if one of them has failed. A
+/// task that waits for such a log would wait for ever.
 async fn check_logs(
     logs: Vec<Arc<dyn JobLog>>,
     mut stop: watch::Receiver<bool>,

@@ -7,7 +7,7 @@ use super::replan::READ_TIME_MAX;
 use crate::partitions::cluster::JobCluster;
 use crate::status::reset_advice;
 
-/// Adds what only the logs can tell to the migration of a plan. `None` if they do not answer.
+/// Checks a planned migration against the tables' logs. Returns `None` if they do not respond.
 pub(super) async fn checked(
     cluster: &dyn JobCluster,
     plan: &Plan,

@@ -1,4 +1,4 @@
-//! Gets ready what a version of a job needs before it can start.
+//! Prepares what a job version needs before it can start.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -39,19 +39,19 @@ pub struct Compiled {
     pub declaration: StoredJob,
     /// See [`JobSpec::source_declaration`].
     pub source_declaration: Option<StoredJob>,
-    /// The upserts in the job's source, if it has any.
+    /// Describes the upserts in the job's source, if it has any.
     pub changelog: Option<Changelog>,
-    /// Set if the job would get other bindings now; an error says why it cannot get any.
+    /// Set if the job's sources would resolve differently now. An error is why they cannot resolve.
     pub rebinding: Option<Result<(), String>>,
     /// See [`appended_table`].
     pub appended_table: Option<String>,
-    /// Why the plan does not have the stages of the version's layout.
+    /// An error message, if the plan's stages do not match the version's layout.
     pub(super) misfit: Option<String>,
-    /// Set on first use, since it takes two more plans.
+    /// The migration from the legacy planner. Computed lazily, since it compiles two more plans.
     pub(super) migration: OnceLock<Option<Migration>>,
     /// See [`Migration::misread_expressions`].
     pub(super) misread: OnceLock<Vec<String>>,
-    /// The topics that the job's rules or the fields above depend on, as they were then.
+    /// The topics that the job's rules or the fields above depend on, as of compile time.
     evaluated: Vec<(String, [SourceTopic; 2])>,
 }
 
@@ -88,15 +88,16 @@ impl Compiled {
         }
         match laid_out(Plan::clone(plan), text) {
             Ok(laid_out) => *plan = Arc::new(laid_out),
-            // A job that has not begun gets another layout.
+            // Keep the error for later: a job that has not begun can still get a new layout.
             Err(reason) => compiled.misfit = Some(reason),
         }
         compiled.evaluated = Vec::from_iter(evaluated.into_inner());
         compiled
     }
 
-    /// Rules go by the version that writes the results now. If they name columns that only the next
-    /// version has, they go by that one. If they fit neither, those that still fit go on.
+    /// Compiles a job. Alert rules are compiled against the source's current version, or against
+    /// its next version if only that has their columns. If neither fits, the rules that no longer
+    /// fit are skipped.
     fn of_job(cluster: &dyn JobCluster, topic: &str, declaration: &StoredJob) -> Compiled {
         let compile = |which: usize| {
             let evaluated = RefCell::new(Vec::new());
@@ -138,7 +139,7 @@ impl Compiled {
                 let [present, _] = present_and_next(cluster, source);
                 present
             })
-            // The source may have changed meanwhile.
+            // Check that the source has not changed since the first compilation.
             && present_and_next(cluster, source)[0] == SourceTopic::Derived(now.clone())
         {
             let plan = Ok(Arc::new(plan));
@@ -158,7 +159,7 @@ impl Compiled {
         next
     }
 
-    /// Rules are checked again when the results that they are evaluated on have changed.
+    /// False if the job must be recompiled, because its declaration or a source has changed.
     pub fn is_current(&self, cluster: &dyn JobCluster, version: &Version) -> bool {
         let latest = self.plan.as_ref().map(|plan| plan.latest.as_ref());
         self.declaration == version.declaration
@@ -182,7 +183,7 @@ pub(super) fn present_and_next(cluster: &dyn JobCluster, topic: &str) -> [Source
     }
 }
 
-/// Makes sure that everything exists that the job needs: its topics and its producer ids.
+/// Creates the job's missing topics and producer ids, and returns its spec.
 pub async fn prepare(
     cluster: &Arc<dyn JobCluster>,
     topic: &DerivedTopic,
@@ -231,7 +232,8 @@ pub async fn prepare(
     }
     let phase = topic.versions.phase(version.number);
     let has_begun = (cluster.topic(&aggregation_topic(&topic.name, version.number))).is_some();
-    // The version would read the earlier rows too, or take some of the new ones for all.
+    // Do not start while a source is being rewritten: the version would also read the old rows, or
+    // mistake some of the new rows for all of them.
     let is_rewritten = |source: &&str| {
         let source = cluster.derived_topic(source);
         source.is_some_and(|it| it.versions.all().iter().any(Version::is_rewriting_log))
@@ -249,7 +251,7 @@ pub async fn prepare(
         None if plan.is_partitioned() || plan.is_copartitioned() => version.partitions,
         None => 1,
     };
-    // A version keeps the internal topic that it has, also once its joins could be partitioned.
+    // An existing internal topic is kept, even if the version's joins could now be partitioned.
     let internal = ensure_topic(
         cluster,
         NewJobTopic {
@@ -262,7 +264,8 @@ pub async fn prepare(
     )
     .await?;
     let staging = staging(cluster, topic, version).await?;
-    // The internal topic may still be that of an earlier derived topic of this name.
+    // Allocate ids for the larger partition count, since the internal topic may still belong to an
+    // earlier derived topic of this name.
     let ids = producer_ids(internal.partitions.max(partitions));
     let late = side_topic(cluster, topic, plan.late_topic.as_deref()).await?;
     let dead_letter = side_topic(cluster, topic, plan.dead_letter_topic.as_deref()).await?;
@@ -306,7 +309,7 @@ fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
         Some(Some(newest)) => plan.limits.max(newest.limits),
         _ => plan.limits,
     };
-    // The one internal partition of a rollup has the groups of all partitions of its topic.
+    // Scale the limits if a rollup's single task holds the groups of all derived partitions.
     let has_one_task = plan.layout().is_none_or(|it| it.partitions() == 1);
     let shares = match plan.latest.is_some() && !plan.is_partitioned() && has_one_task {
         true => version.partitions.unsigned_abs() as usize,
@@ -319,7 +322,8 @@ fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
     }
 }
 
-/// Compaction bounds the topic by the rows of a table. Keys of windows may lack the window.
+/// Creates the version's staging topic, if it needs one. For a table, compaction bounds its size.
+/// Window results are not compacted, since their keys may omit the window.
 async fn staging(
     cluster: &Arc<dyn JobCluster>,
     derived: &DerivedTopic,
@@ -375,8 +379,8 @@ async fn ensure_topic(
         .ok_or_else(|| NotYet::Retry(format!("topic '{name}' was created and is not there")))
 }
 
-/// Only checkpoints remove records. Segments are small, because only whole ones give their space
-/// back.
+/// The configs of internal topics. Only checkpoints remove records. Segments are small, because
+/// disk space is freed only in whole segments.
 fn internal_configs() -> BTreeMap<String, String> {
     [
         ("cleanup.policy", "delete"),

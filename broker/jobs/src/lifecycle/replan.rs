@@ -1,5 +1,5 @@
-//! Keeps a job in step with the upserts in its source, by asking for a new version of the same
-//! declaration. That is needed
+//! Requests a new version of the same declaration when the upserts in a job's source require it.
+//! That is needed
 //!
 //! - for a job that appends what it could take as upserts: it was declared before its source, or
 //!   by a release without upserts;
@@ -21,8 +21,8 @@ use crate::partitions::log::LogError;
 /// The supervisor waits at most this long for the source's logs.
 pub(super) const READ_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The step that the newest version of a job is to report, if any. `changelog` is that of its
-/// source. An error says why that cannot be told now.
+/// The replan step that a job's newest version should report, if any. `changelog` describes its
+/// source. Returns an error if this cannot be determined at the moment.
 pub async fn replan(
     cluster: &dyn JobCluster,
     topic: &DerivedTopic,
@@ -42,7 +42,7 @@ pub async fn replan(
         return Ok(None);
     };
     let is_resetting = topic.versions.all().len() > 1 && matches!(version.begin, Begin::Reset(_));
-    // A paused filter has yet to pass on what the reset has written.
+    // Defer the recomputation while a paused upstream filter has yet to forward the reset's rows.
     let is_held_up = changelog
         .chain
         .iter()
@@ -58,7 +58,8 @@ pub async fn replan(
     if recomputed.is_none() && version.upserts() == Some(upserts) {
         return Ok(None);
     }
-    // An earlier reset of the source may have left results with other keys beside its own.
+    // Past results cannot be corrected after a reset of the source, which may have left results
+    // with other keys beside its own.
     let is_correctable = version.revisions.is_none()
         && !origin.versions.has_recomputed
         && !plan.event_time.follows_clock()
@@ -88,7 +89,7 @@ pub async fn replan(
 }
 
 /// The time from which a version has written the job's results; `None` if it began at offsets.
-/// Earlier results are those of other declarations, and stay.
+/// Earlier results come from other declarations, and are kept.
 fn written_from(version: &Version, plan: &Plan) -> Option<i64> {
     match version.begin {
         _ if version.times().start > i64::MIN => Some(version.times().start),
@@ -98,8 +99,8 @@ fn written_from(version: &Version, plan: &Plan) -> Option<i64> {
     }
 }
 
-/// A time from which the source still has all rows of the job's windows; `i64::MIN` if it has lost
-/// none. An earlier window would get a partial result in place of a whole one.
+/// The time from which the source still has all rows of the job's windows; `i64::MIN` if it has
+/// lost none. Recomputing an earlier window would replace a complete result with a partial one.
 async fn whole_from(
     cluster: &dyn JobCluster,
     plan: &Plan,

@@ -19,8 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const REQUESTS_IN_FLIGHT_MAX: usize = 32;
 
-/// The last stable offset of each partition, for those of the topics that exist. A mirror that
-/// lags has the end of its source instead.
+/// The last stable offset of each partition of the `topics` that exist. For a lagging mirror, this
+/// is the end offset of its source instead.
 pub async fn source_ends(cluster: &dyn JobCluster, topics: BTreeSet<String>) -> Offsets {
     let mut ends = Offsets::default();
     for name in topics {
@@ -67,7 +67,7 @@ async fn end_by(reader: PartitionReader, is_mirror: bool, deadline: Instant) -> 
     }
 }
 
-/// Asks the leader, because a follower may lack records that have been acknowledged.
+/// Fetches the last stable offset from the leader, as a follower may lack acknowledged records.
 async fn end(reader: &PartitionReader) -> Result<i64, LogError> {
     if let Some(here) = reader.led_here() {
         return Ok(here.stable_offset());

@@ -1,4 +1,4 @@
-//! Decides where a version of a job begins, or checks that it may go on from the state in its log.
+//! Decides where a job version starts reading, or checks that it can resume from its stored state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use crate::spec::{JobContext, JobSpec, begin_anew};
 use crate::state::internal::{JoinedStart, StartMark};
 use crate::state::scan::{Found, scan};
 
-/// How many source partitions are asked for their ends at a time.
+/// The maximum number of concurrent requests for the end offsets of source partitions.
 const ENDS_IN_FLIGHT_MAX: usize = 32;
 
-/// Returns the start mark in the log, with the declaration that the job has now. Writes a mark if
-/// the job begins now.
+/// Returns the log's start mark, updated to the job's current declaration. If the job is starting
+/// for the first time, writes the mark first.
 pub async fn start_mark(
     spec: &JobSpec,
     job: &JobContext,
@@ -111,12 +111,12 @@ pub async fn start_mark(
     continued(spec, plan, mark)
 }
 
-/// The ends of the sources. A replica here may lack records that its leader has acknowledged.
+/// The sources' last stable offsets, after the local replicas have caught up with their leaders.
 async fn ends(topic_ids: &[String], sources: &BTreeMap<i32, Arc<dyn JobLog>>) -> Offsets {
     let logs = Vec::from_iter(sources.values().cloned());
     for logs in logs.chunks(ENDS_IN_FLIGHT_MAX) {
         let asking = Vec::from_iter(logs.iter().map(|log| log.catch_up()));
-        // A job also starts while a partition has no leader, as in a topic that was just created.
+        // Ignore errors: a job must start even if a partition, such as a new one, has no leader.
         drop(join_all(asking).await);
     }
     let mut ends = Offsets::default();
@@ -128,8 +128,8 @@ async fn ends(topic_ids: &[String], sources: &BTreeMap<i32, Arc<dyn JobLog>>) ->
     ends
 }
 
-/// The offset at which to begin a partition that an earlier version hands over at `offset`. It is
-/// an earlier one if counters need their last readings; see [`Plan::look_back_ms`].
+/// The start offset for a partition that an earlier version hands over at `offset`. It is lower
+/// than `offset` if counters need their previous readings; see [`Plan::look_back_ms`].
 async fn look_back(
     spec: &JobSpec,
     plan: &Plan,
@@ -138,7 +138,7 @@ async fn look_back(
     offset: i64,
 ) -> Result<i64, JobError> {
     let from_ms = spec.version.times().start;
-    // By processing time, the earlier records would count again in the present window.
+    // Do not look back with processing time: earlier records would count again in this window.
     let has_own_times = !matches!(plan.inputs()[input].1, Some(EventTime::Processing));
     if from_ms == i64::MIN || plan.look_back_ms() == 0 || !has_own_times {
         return Ok(offset);
@@ -159,14 +159,15 @@ async fn first_offset(
     let (input, partition) = split_source(source);
     let (declared, time) = plan.inputs()[input];
     let position = match (&spec.version.begin, declared.start) {
-        // A table has no time. A later version needs all rows that the one before had.
+        // A later version reads a table (an input without event time) from the start, since it
+        // needs all rows that its predecessor had.
         (begin, _) if time.is_none() && *begin != Begin::Declared => &Position::Earliest,
         (Begin::Reset(position), _) => position,
         (_, Start::Earliest) => &Position::Earliest,
         (_, Start::Latest) => &Position::Latest,
     };
     if *position != Position::Earliest || matches!(spec.version.begin, Begin::Reset(_)) {
-        // The replica here may end before the position.
+        // Catch up first, since the local replica may end before the position.
         log.catch_up().await?;
     }
     let offset = match position {
@@ -176,7 +177,7 @@ async fn first_offset(
             let ends = declared.map(|ends| ends.of_inputs(&spec.input_ids(), Some(&Vec::new())));
             let end = ends.and_then(|ends| ends.of(source)).unwrap_or(i64::MAX);
             if end > log.stable_offset() && end < i64::MAX && log.source_end().await.is_some() {
-                // A mirror has yet to copy the records before the start.
+                // Do not clamp the offset: the mirror has yet to copy the records before it.
                 return Ok(end);
             }
             end
@@ -191,7 +192,8 @@ async fn first_offset(
             let from_ms = match (spec.version.times().start, time) {
                 (i64::MIN, _) => *time_ms,
                 (from_ms, Some(EventTime::Processing)) => from_ms,
-                // The log is indexed by timestamps, which may lie before the event times.
+                // Start earlier: the log's index has record timestamps, which may precede event
+                // times.
                 (from_ms, Some(EventTime::Field { .. })) => {
                     from_ms.saturating_sub(plan.max_ahead_ms.saturating_add(plan.look_back_ms()))
                 }
@@ -204,14 +206,15 @@ async fn first_offset(
     Ok(offset.min(log.stable_offset()).max(log.start_offset()))
 }
 
-/// Checks that the job may go on from the state to which the mark belongs. Returns the mark that
-/// the next checkpoints get.
+/// Checks that the job can resume from the state to which `mark` belongs. Returns the mark to store
+/// in the next checkpoints.
 fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark, JobError> {
     if !mark.is_of_derived(spec.derived.topic_id) {
         return Err(JobError::Stale);
     }
     check_kind_of_source(spec, plan, mark)?;
-    // After a change in place, the mark has the declaration of the batches before the first fence.
+    // After an in-place change, keep the mark's declaration, which applies to the batches before
+    // the first fence.
     let declaration = match is_changed(&spec.version.declaration) {
         true => mark.declaration.clone(),
         false => {
@@ -249,8 +252,8 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
     })
 }
 
-/// Rules over windows and rules over a table have different state and different clocks. Rules that
-/// keep several rows of a key and time have another state too.
+/// Fails if the source of alert rules has changed in a way that invalidates their state: between
+/// events and a time series, windows and a table, or one and several rows per key and time.
 fn check_kind_of_source(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<(), JobError> {
     let (Some(rules), Some(source)) = (&plan.rules, &mark.source_declaration) else {
         return Ok(());
@@ -283,15 +286,15 @@ fn check_kind_of_source(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result
     }
 }
 
-/// Checks that the state of an earlier declaration means the same under the present one. This
-/// program compiles both, so it does not matter which version wrote the state.
+/// Checks that state from an earlier declaration is compatible with the current one. Both are
+/// compiled by this release, so it does not matter which release wrote the state.
 fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<(), JobError> {
     if mark.declaration == spec.version.declaration {
         return Ok(());
     }
     let begin_anew = begin_anew(spec, plan);
     if mark.is_legacy() {
-        // The mark has no declaration, but every job of that release has this key.
+        // A legacy mark has no declaration, but every job of that release keys results by group.
         return match plan.keeps_latest_only() {
             true => Ok(()),
             false => Err(JobError::Permanent(format!(

@@ -1,18 +1,20 @@
 //! Replaces the window results of earlier versions with those of a reset.
 //!
-//! A result is stale if an earlier version has written the last record of its key and timestamp. It
-//! gets a tombstone. Charts identify a result by less than its key, so the new result with the same
-//! identity follows in the same batch. The results in a staging topic are copied along the way, so
-//! the topic changes window by window. As in `clear.rs`, one idempotent producer writes all this.
+//! A result is stale if the last record with its key and timestamp is from an earlier version. It
+//! gets a tombstone. Charts identify a result by only a part of its key, so the new result with the
+//! same identity follows in the same batch. Results in a staging topic are copied in the same pass,
+//! so the topic changes window by window. As in `clear.rs`, one idempotent producer writes all
+//! this.
 //!
-//! If the topic has grown, the copy after a tombstone may lie in another partition than the new
-//! result. The metadata learns of it first, and `copies.rs` then repeats each revision there.
+//! If the topic has gained partitions, the copy that follows a tombstone may be in a different
+//! partition than the new result. This is recorded in the metadata first, and `copies.rs` then
+//! replicates each revision there.
 //!
-//! Compaction keeps only the last record of a key, so a key without a window finally gets its
-//! newest result once more.
+//! Compaction keeps only the last record of a key, so a final round rewrites the newest result of
+//! each key that does not include its window.
 //!
-//! The topics are read once for the timestamps of their blocks. Each further pass takes as many
-//! windows as fit into memory, and reads only their blocks.
+//! A first read of the topics indexes the timestamp range of each block of records. Each further
+//! pass handles as many windows as fit into memory, and reads only their blocks.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -36,7 +38,7 @@ use crate::state::internal::Replaced;
 
 const PASS_BYTES_MAX: usize = if cfg!(test) { 10_000 } else { 32 << 20 };
 const RESULT_OVERHEAD_BYTES: usize = 250;
-/// A block takes 40 bytes of memory.
+/// The number of offsets in an index block. Each block takes 40 bytes of memory.
 const BLOCK_RECORDS: i64 = if cfg!(test) { 16 } else { 8192 };
 pub(super) const RECOMPUTED: [Header<'static>; 1] = [Header {
     key: RECOMPUTED_HEADER,
@@ -62,7 +64,8 @@ pub async fn newest_stale_ms(
     Ok(newest_ms)
 }
 
-/// The new version must write nothing meanwhile.
+/// Replaces the stale window results in the derived topic. The new version must not write
+/// meanwhile.
 pub async fn replace_windows(
     job: &JobContext,
     spec: &JobSpec,
@@ -85,7 +88,7 @@ enum Round {
 }
 
 impl Round {
-    /// `None` for a record that the round leaves out.
+    /// The time in a record's identity, or `None` if this round skips the record.
     fn time_of(self, record: &RecordRef<'_>) -> Option<i64> {
         match self {
             Round::Windows => Some(record.timestamp),
@@ -94,7 +97,7 @@ impl Round {
     }
 }
 
-/// The topics, as far as they were written when this was opened.
+/// An index of the staging and derived topics, as of the time when it was opened.
 struct Sweep {
     round: Round,
     /// The partitions of the staging topic come first.
@@ -103,9 +106,9 @@ struct Sweep {
     has_keys_without_window: bool,
     /// Windows that begin before this time keep their results.
     starts_from_ms: i64,
-    /// So do those that end by this time, of which the sources have no records.
+    /// Windows that end by this time also keep their results: the sources have no records for them.
     first_ms: i64,
-    /// The length of the window of a key that does not tell its start.
+    /// The window length to assume for a key that does not include its window's start.
     reach_ms: i64,
 }
 
@@ -114,14 +117,14 @@ struct Partition {
     is_staged: bool,
     log: Arc<dyn JobLog>,
     next_sequence: i32,
-    /// Offsets with the times of their identities.
+    /// The offset range of each block, with the range of its records' identity times.
     blocks: Vec<(Range<i64>, RangeInclusive<i64>)>,
 }
 
 /// The results with one identity.
 #[derive(Default)]
 struct Results {
-    /// The partition, key and timestamp of each.
+    /// The partition, key and timestamp of each stale result.
     stale: Vec<(i32, Bytes, i64)>,
     current: Option<Current>,
 }
@@ -131,7 +134,7 @@ struct Current {
     partition: i32,
     key: Bytes,
     record: Record,
-    /// True if its partition of the derived topic has yet to get it.
+    /// True if the result has yet to be written to its partition of the derived topic.
     is_due: bool,
 }
 
@@ -139,7 +142,7 @@ struct Current {
 struct Pass {
     results: BTreeMap<Identity, Results>,
     bytes: usize,
-    /// The first identity that did not fit.
+    /// The first identity that exceeded the memory limit, at which the next pass starts.
     until: Option<Identity>,
 }
 
@@ -150,7 +153,8 @@ impl Sweep {
         replaced: Option<Replaced>,
         round: Round,
     ) -> Result<Sweep, JobError> {
-        // Sessions have no first window. One that begins after the missing records lacks none.
+        // Sessions have no first whole window, but any that starts after the missing records is
+        // whole.
         let after_missing_ms = replaced
             .and_then(|it| it.missing_to_ms)
             .map_or(i64::MIN, |it| it.saturating_add(1));
@@ -185,7 +189,7 @@ impl Sweep {
         is_staged: bool,
         log: Arc<dyn JobLog>,
     ) -> Result<(), JobError> {
-        // The sequence comes first. If another broker appends after it, the log refuses ours.
+        // Read the sequence first, so that our append fails if another broker appends meanwhile.
         let last = log.last_sequence(self.producer_id()).await?;
         log.catch_up().await?;
         let mut blocks: Vec<(Range<i64>, RangeInclusive<i64>)> = Vec::new();
@@ -282,7 +286,7 @@ impl Sweep {
         let (index, timestamp) = (partition.index, record.timestamp);
         let key = Bytes::copy_from_slice(record.key.unwrap_or_default());
         results.stale.retain(|it| (it.0, &it.1) != (index, &key));
-        // The cluster gives out producer ids in ascending order.
+        // Producer ids are allocated in ascending order.
         let is_earlier = (0..self.first_producer_id).contains(&writer);
         if writer >= self.first_producer_id && writer != self.producer_id() {
             results.current.take_if(|it| it.key == key);
@@ -337,7 +341,8 @@ impl Partition {
                     }
                 }
                 if let Some(current) = current {
-                    // Alert rules skip what they have seen, which is all but a staged result.
+                    // Alert rules skip `RECOMPUTED` records, so omit it on a staged result's first
+                    // copy.
                     let is_first = is_copying && is_due(current);
                     let headers = if is_first { &[][..] } else { &RECOMPUTED };
                     current.record.push(&current.key, headers, &mut batch);

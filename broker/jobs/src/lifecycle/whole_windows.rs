@@ -1,8 +1,8 @@
-//! Finds the first window that a reset can recompute whole.
+//! Finds the first window that a reset can recompute completely.
 //!
-//! The deleted or skipped records of a partition are no later than its first remaining record, plus
-//! the disorder that the job has measured. The earlier windows keep their results. So do all
-//! windows up to the last result of a former source.
+//! A partition's deleted or skipped records are no later than its first remaining record plus the
+//! out-of-orderness that the job has measured. Windows up to that time keep their results, as do
+//! all windows up to the last result from a former source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,10 +23,11 @@ use crate::state::internal::{Replaced, StartMark};
 use crate::state::scan::{Found, scan};
 
 const READ_BYTES_MAX: usize = 256 << 10;
-/// So many chunks are searched for a record with an event time.
+/// The maximum number of chunks to search for a record with an event time.
 const CHUNKS_MAX: usize = 64;
 
-/// `mark` has the offsets at which the version begins.
+/// Computes the event times that bound the results which a reset replaces. `mark` has the version's
+/// start offsets.
 pub async fn replaced(
     spec: &JobSpec,
     job: &JobContext,
@@ -53,7 +54,7 @@ pub async fn replaced(
         true => None,
         false => state_of(spec, job, earlier).await,
     };
-    // The earlier version has computed all windows from the very same records.
+    // Replace all windows if the earlier version computed them all from the same records.
     let has_same_records = found
         .as_ref()
         .and_then(Found::start_mark)
@@ -83,10 +84,10 @@ pub async fn replaced(
         if earlier.begin == Begin::Declared
             && begun.is_some_and(|it| it.start_offset(source) >= offset)
         {
-            // No result has ever had the missing records.
+            // The job began after the missing records, so no result included them.
             return None;
         }
-        // The revisions that a rollup has read replace earlier rows, so they are no disorder.
+        // Ignore the disorder that a rollup measured: its revisions only replace earlier rows.
         let chain = begun
             .and(found.as_ref())
             .and_then(|it| it.chain.as_ref())
@@ -101,7 +102,7 @@ pub async fn replaced(
         });
         let covering = read.filter(|(to_offset, _)| *to_offset >= offset || times.is_none());
         let newest_ms = covering.and_then(|(_, source_counts)| source_counts.newest_ms);
-        // An earlier reset has measured only the remaining records, and knows of the others.
+        // Keep an earlier reset's bound on the missing records, since it measured only the rest.
         let reset = begun
             .filter(|it| it.start_offset(source) <= offset)
             .and_then(|it| it.replaced);
@@ -125,7 +126,7 @@ pub async fn replaced(
     })
 }
 
-/// The greatest timestamp among the results of a topic that the job has read before.
+/// The greatest timestamp among the results that were computed from a former source topic.
 async fn newest_of_former_source(
     spec: &JobSpec,
     job: &JobContext,
@@ -146,7 +147,7 @@ async fn newest_of_former_source(
     Ok(newest_ms)
 }
 
-/// See [`ScanSplit::least_time`], for the first records from an offset on.
+/// Returns [`ScanSplit::least_time`] of the first records at or after `offset`.
 async fn first_times(
     job: &JobContext,
     source: i32,
@@ -201,7 +202,8 @@ async fn has_results_near(
     Ok(false)
 }
 
-/// A reset is also the remedy for damaged state, so it does without a log that cannot be read.
+/// Scans a version's first internal partition. Returns `None` if it is unreadable, since a reset is
+/// also the remedy for corrupt state.
 async fn state_of(spec: &JobSpec, job: &JobContext, version: &Version) -> Option<Found> {
     let internal = job
         .cluster

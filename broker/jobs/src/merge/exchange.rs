@@ -1,8 +1,8 @@
 //! Appends a merger's exchanges to the internal partitions of later stages, and of its peers.
 //!
-//! A receiver takes each numbered item of a sender once, and ignores what follows a gap. So an
-//! exchange needs no producer id: after any error the task ends, and the next one sends again what
-//! its replay gives. A checkpoint must therefore wait until the exchanges before it are committed.
+//! A receiver applies each numbered item of a sender once, and ignores everything after a gap. An
+//! exchange therefore needs no producer id: any error ends the task, and the next task resends the
+//! output of its replay. A checkpoint must thus wait until the exchanges before it are committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};
 use crate::state::internal::partials_batch;
 
-/// The records in one batch. Each has about 32 KiB.
+/// The maximum number of records in a batch. Each is about 32 KiB.
 const RECORDS_MAX: usize = 32;
 
-/// By internal partition.
+/// The logs that receive exchanges, keyed by internal partition.
 pub type ExchangeLogs = BTreeMap<i32, Arc<dyn JobLog>>;
 
-/// A batch on its way: its size, and the offset that it gets.
+/// An in-flight append: the batch's size, and a future for its offset.
 pub type Appending = (usize, BoxFuture<'static, Result<i64, LogError>>);
 
 #[derive(Default)]
@@ -36,7 +36,8 @@ impl Exchange {
         Exchange { logs, committed }
     }
 
-    /// `result_bytes_max` is that of the batch that the sender has applied.
+    /// Starts appending an exchange to its receiver's log. `result_bytes_max` is forwarded from the
+    /// batch that the sender has applied.
     pub fn append(
         &self,
         batch: &ExchangeBatch,
@@ -55,8 +56,8 @@ impl Exchange {
         batch.records.chunks(RECORDS_MAX).map(append).collect()
     }
 
-    /// Takes the answers in the order of the appends. While a partition changes its leader, a batch
-    /// could overtake an earlier one, and the receiver would ignore it.
+    /// Records a committed append. Call this in append order. Fails if batches were reordered, as
+    /// can happen during a leader change, since the receiver would ignore the one that overtook.
     pub fn note_committed(&mut self, receiver: i32, offset: i64) -> Result<(), JobError> {
         match self.committed.insert(receiver, offset) > Some(offset) {
             true => Err(JobError::Retry(format!(

@@ -1,4 +1,4 @@
-//! How a merge task is made, and how the rest of its job hears of it, on whichever broker it runs.
+//! Creates merge tasks, and connects them to the rest of their job, on any broker.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -30,13 +30,13 @@ use crate::status::requests::ForecastRequest;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Describes a merge task, also to another broker.
+/// The description of a merge task, which can be sent to another broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MergeSetup {
     pub spec: JobSpec,
     pub start: StartMark,
     pub partition: i32,
-    /// The id of the schema of results in Avro.
+    /// The registry id of the results' Avro schema.
     pub schema_id: Option<i32>,
 }
 
@@ -49,25 +49,27 @@ pub struct MergeLogs {
     pub(super) exchanges: ExchangeLogs,
 }
 
-/// The places where a merge task says how far it is.
+/// The channels and shared state through which a merge task reports its progress.
 #[derive(Clone)]
 pub struct MergeLinks {
     pub status: Arc<StatusCell>,
     pub pauses: Arc<Pauses>,
     /// Everything below this internal offset has been applied.
     pub applied: Arc<AtomicI64>,
-    /// Tells combine which time the merger of a flow waits for, by internal partition.
+    /// The event time that each merge task of a flow is waiting for. Read by combine.
     pub awaited: watch::Sender<Vec<Option<i64>>>,
-    /// The same for the watermark at which a tree emits final results or drops state.
+    /// For each merge task, the next watermark at which its tree emits final results or drops
+    /// state.
     pub next_final: watch::Sender<Vec<Option<i64>>>,
-    /// Says how far the results are complete. The tasks report to it through `times`.
+    /// The time up to which the results are complete. The tasks update it through `times`.
     pub derived_times: Arc<DerivedTimes>,
     pub times: Arc<WriterTimes>,
-    /// Rises when a batch in the live part of the log is refused, so that combine starts anew.
+    /// Incremented when merge refuses a newly appended batch, which makes combine restart.
     pub refusals: watch::Sender<u64>,
-    /// The tasks of lower internal partitions wait for a later stage; see [`super::throttle`].
+    /// Tasks of internal partitions below this one pause for a later stage; see
+    /// [`super::throttle`].
     pub held_below: watch::Sender<i32>,
-    /// Notified when any of these may have changed.
+    /// Notified when any of the values above may have changed.
     pub published: Arc<Notify>,
 }
 
@@ -85,10 +87,10 @@ pub struct MergeState {
     pub epoch: u64,
     /// True if all outputs of this state are committed.
     pub is_written: bool,
-    /// By source partition; see `SourceCounts::current_at_ms`.
+    /// `SourceCounts::current_at_ms` for each source partition.
     #[serde(default)]
     pub current_at_ms: Vec<(i32, i64)>,
-    /// Likewise; see `SourceCounts::table`.
+    /// `SourceCounts::table` for each source partition.
     #[serde(default)]
     pub tables: Vec<(i32, TableSummary)>,
     /// See `Merger::source_position`.
@@ -108,7 +110,7 @@ pub struct MergeState {
     pub batch_at_ms: i64,
 }
 
-/// The access of a job's other tasks to a merge task.
+/// A handle through which a job's other tasks query a merge task.
 #[derive(Clone)]
 pub struct MergeHandle {
     pub requests: mpsc::Sender<oneshot::Sender<MergeState>>,
@@ -116,14 +118,14 @@ pub struct MergeHandle {
     pub applied: Arc<AtomicI64>,
 }
 
-/// Asks every merge task what it has, once it has applied everything that is in its log now.
+/// Requests each merge task's state, as of when it has applied everything now in its log.
 pub async fn states(merges: &[MergeHandle]) -> Result<Vec<MergeState>, JobError> {
     try_join_all(merges.iter().map(MergeHandle::state)).await
 }
 
-/// Waits until one merge task after the other has committed its outputs, and is ready by its state
-/// and those before it. Stages are in the order of their partitions, so whatever the first stage
-/// had in its logs has then passed all of them.
+/// Waits for each merge task in turn until its outputs are committed and `is_ready` accepts its
+/// state, given the earlier tasks' states. Stages are in partition order, so everything that was in
+/// the first stage's logs has then passed through all stages.
 pub async fn written_states(
     merges: &[MergeHandle],
     is_ready: impl Fn(&[MergeState], &MergeState) -> bool,
@@ -145,7 +147,7 @@ impl MergeHandle {
             let (reply, answer) = oneshot::channel();
             let sent = self.requests.send(reply).await;
             sent.map_err(|_| JobError::Retry("a merge task has ended".to_owned()))?;
-            // A task that moves to another broker drops the request.
+            // Retry if the request is dropped, which happens when the task moves to another broker.
             if let Ok(state) = answer.await {
                 return Ok(state);
             }

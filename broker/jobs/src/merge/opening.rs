@@ -1,4 +1,4 @@
-//! Says which logs each merge task uses, and opens them once their partitions have leaders.
+//! Determines which logs each merge task uses, and opens them once their partitions have leaders.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,8 +20,7 @@ use crate::status::{JobState, StatusCell};
 
 /// How often to check whether a partition has a leader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// After this long without a leader, the job's status says that the job waits for one. Elections
-/// take less.
+/// How long a partition may be leaderless before the job's status reports it. Elections take less.
 const LEADER_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The internal partitions after the first stage. They get exchanges, and nothing from combine.
@@ -95,8 +94,8 @@ fn merge_logs(
     }
 }
 
-/// Several internal partitions may share a partition of a side topic; each has its own producer id
-/// there.
+/// Picks the side topic's partition for internal partition `index`. Several internal partitions may
+/// share one, each with its own producer id.
 fn shared(logs: &[Arc<dyn JobLog>], index: usize) -> Option<OutputLogs> {
     let at = index % logs.len().max(1);
     let target = Arc::clone(logs.get(at)?);
@@ -220,7 +219,7 @@ impl Opening<'_> {
                     logging::warn!(topic, reason, "aggregation waits");
                 }
             }
-            // Nobody is notified when a leader on another broker becomes known.
+            // Poll, since there is no notification when another broker becomes the leader.
             drop(tokio::time::timeout(LOOK_INTERVAL, notify.notified()).await);
         }
     }

@@ -5,15 +5,15 @@
 //! the job, and late records and dead letters may share a topic. An output's sequence is the number
 //! of outputs before it, modulo 2^31. That depends on the internal log alone.
 //!
-//! A partition that does not know a producer accepts any first sequence. So the first batch is sent
-//! alone, and the ones after it wait until it is committed. If both were on their way and the first
-//! were lost, the partition would accept the second in its place. From then on the partition
-//! refuses gaps, and outputs that another broker has written already, whichever broker leads it.
+//! A partition accepts any first sequence from an unknown producer. So the first batch is sent
+//! alone, and later ones wait until it is committed: if two were in flight and the first were lost,
+//! the partition would accept the second in its place. From then on, under any leader, the
+//! partition rejects gaps and outputs that another broker has already written.
 //!
-//! A partition for late records or dead letters may miss some outputs. They were made while the
-//! declaration named another topic, or none, or went to another partition before the topic grew.
-//! The partition would refuse the gap. So the job goes on there with a producer id of the next
-//! *generation*, which the partition does not know.
+//! A partition for late records or dead letters may lack some outputs, because the declaration
+//! named another topic or none at the time, or because they went to another partition before the
+//! topic grew. The partition would reject the sequence gap, so the job continues there with a
+//! producer id of the next *generation*, which is new to the partition.
 //!
 //! A late record or dead letter is the source's record, with key, value, timestamp and headers as
 //! they were. These headers follow:
@@ -47,12 +47,13 @@ use crate::state::internal::CheckpointMeta;
 
 /// A batch of outputs is closed at this size.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
-/// The same before compression. Readers decompress such a batch without reserving memory.
+/// The uncompressed size limit of a compressed batch. Readers decompress a batch of this size
+/// without reserving memory.
 const COMPRESSED_BATCH_BYTES_MAX: usize = 120 * 1024;
-/// The merger pauses while more bytes of outputs than this are unanswered.
+/// The merger pauses while this many bytes of outputs are unacknowledged.
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// For this long after an append, a partition does not forget the producer; see
+/// How long after an append a partition is sure to remember the producer; see
 /// `producer.id.expiration.ms`.
 const KNOWN_FOR: Duration = Duration::from_secs(60);
 
@@ -61,11 +62,10 @@ pub fn producer_id(first: i64, internal_partition: i32, kind: usize) -> i64 {
     first + i64::from(internal_partition) * OUTPUT_KINDS as i64 + kind as i64
 }
 
-/// The distance between a producer id's generations. The cluster gives out ids from 0 on, and never
-/// comes this far.
+/// The distance between a producer id's generations. Ids are allocated from 0, and never reach it.
 const GENERATION_STEP: i64 = 1 << 47;
 
-/// The id that the cluster has given out, for a producer id of any generation.
+/// Strips the generation from a producer id, leaving the id that the cluster allocated.
 pub fn without_generation(producer_id: i64) -> i64 {
     producer_id % GENERATION_STEP
 }
@@ -82,9 +82,9 @@ pub struct OutputLogs {
     pub others: Vec<Arc<dyn JobLog>>,
 }
 
-/// The logs of an internal partition's outputs, each in its *place*: first one for each kind, then
-/// those of further results. A task writes to all its derived partitions with the same producer id.
-/// A stage before the last has no results.
+/// Orders an internal partition's output logs by *place* (their index): the first result log, late
+/// records, dead letters, then the other result logs. A task uses one producer id for all its
+/// derived partitions. Only the last stage has results.
 pub fn output_logs(
     results: &[Arc<dyn JobLog>],
     late: Option<OutputLogs>,
@@ -100,7 +100,7 @@ pub fn output_logs(
     first.into_iter().chain(results).collect()
 }
 
-/// The number of a merger's outputs so far, by place.
+/// The number of a merger's outputs so far, in the order of [`output_logs`].
 pub fn output_counts(merger: &Merger) -> Vec<u64> {
     let mut counts = merger.sequences().to_vec();
     counts.splice(
@@ -124,12 +124,12 @@ fn place_of_result(target: usize) -> usize {
 
 /// Writes the outputs of one internal partition.
 pub struct OutputWriter {
-    /// By place; see [`output_logs`]. `None` means that such outputs are only counted.
+    /// The output logs, in the order of [`output_logs`]. With `None`, outputs are only counted.
     targets: Vec<Option<Target>>,
     generations: [u16; OUTPUT_KINDS],
     source_topics: Vec<String>,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<Sent, LogError>>>,
-    /// Includes the batches that wait for a first one.
+    /// The size of all unacknowledged batches, including those queued behind a first batch.
     in_flight_bytes: usize,
     /// The number of batches that have been committed.
     answered: i64,
@@ -145,11 +145,11 @@ struct Target {
     /// The number of outputs that the log has or that were sent to it.
     sent: u64,
     builder: BatchBuilder,
-    /// When the log last accepted a batch. At that moment it certainly knew the producer.
+    /// When the log last acknowledged a batch, and so certainly had the producer's state.
     known_at: Option<Instant>,
-    /// The number of batches that are unanswered.
+    /// The number of batches in flight.
     batches: usize,
-    /// Batches to send once the log knows the producer.
+    /// Batches queued until the log has state for the producer.
     waiting: VecDeque<Bytes>,
 }
 
@@ -165,8 +165,8 @@ enum Destination {
 }
 
 impl OutputWriter {
-    /// Asks each log how many outputs it has. `logs` comes from [`output_logs`], and `counts` from
-    /// [`output_counts`] at the checkpoint.
+    /// Opens the writer, after finding out how many outputs each log already has. `logs` comes from
+    /// [`output_logs`], and `counts` from [`output_counts`] at the checkpoint.
     pub async fn open(
         logs: Vec<Option<OutputLogs>>,
         first_producer_id: i64,
@@ -205,18 +205,17 @@ impl OutputWriter {
             if last.is_none() {
                 let from = output_ends.get(place).copied().flatten().unwrap_or(0);
                 last = find_last_sequence(&log, producer_id, from).await?;
-                // A partition that has forgotten the producer accepts a gap.
+                // Ignore an old sequence: a partition that has expired the producer accepts a gap.
                 last = last.filter(|last| !may_have_gaps || count_after(count, *last).is_some());
             }
             if kind == 0 {
-                // The leader has counted results that the replica here may not have yet. They must
-                // lie below [`OutputWriter::results_end`].
+                // Catch up, so that [`OutputWriter::results_end`] covers all results that the
+                // leader has counted.
                 log.catch_up().await?;
             }
             let sent = last.map_or(Some(count), |last| count_after(count, last));
             let lost = || {
-                // Another possible cause: the broker that answered no longer leads and does not
-                // know it yet. Hence the retry.
+                // Retry, since the response may also have come from a deposed leader.
                 JobError::Retry(format!(
                     "the partition of producer {producer_id} ends before output {count}, which a checkpoint says was committed: it has lost records"
                 ))
@@ -245,7 +244,7 @@ impl OutputWriter {
         })
     }
 
-    /// With a schema, results are written in Avro.
+    /// Sets the schema with which results are written in Avro, if any.
     pub(super) fn with_schema(self, schema: Option<ResultSchema>) -> OutputWriter {
         OutputWriter { schema, ..self }
     }
@@ -274,10 +273,10 @@ impl OutputWriter {
         Ok(())
     }
 
-    /// Sends the outputs that the logs do not have.
+    /// Sends the outputs, skipping those that the logs already have.
     pub fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
         let mut row = Row::new();
-        // A batch that grows step by step is copied each time.
+        // Reserve the batch's capacity at once, to avoid copying it as it grows.
         if let [Some(only), _, _] = &mut self.targets[..] {
             let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
             let sizes = outputs
@@ -295,7 +294,7 @@ impl OutputWriter {
                 JobError::Permanent(format!("a result cannot be written in Avro: {reason}"))
             })?;
             self.add(place_of_result(result.target), result.sequence, |builder| {
-                // These names were text when the job read them.
+                // The header names were valid UTF-8 when the job read them.
                 let headers = result.headers.iter().map(|(name, value)| Header {
                     key: std::str::from_utf8(name).unwrap_or_default(),
                     value: value.as_deref(),
@@ -327,7 +326,8 @@ impl OutputWriter {
         Ok(())
     }
 
-    /// Counts results as written. The log takes any sequence for the first one after them.
+    /// Counts the results as written without sending them. The log accepts any sequence for the
+    /// first result after them.
     pub(super) fn skip_results(&mut self, outputs: &mut Outputs) {
         for result in outputs.results.drain(..) {
             if let Some(Some(target)) = self.targets.get_mut(place_of_result(result.target)) {
@@ -336,7 +336,7 @@ impl OutputWriter {
         }
     }
 
-    /// True while so much is unanswered that no more outputs should be made.
+    /// True while too many bytes are unacknowledged for more outputs to be produced.
     pub fn is_full(&self) -> bool {
         self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX
     }
@@ -345,12 +345,12 @@ impl OutputWriter {
         self.in_flight.is_empty()
     }
 
-    /// How many batches have been committed, and how many are unanswered.
+    /// The number of committed batches, and the number in flight.
     pub fn batches(&self) -> (i64, usize) {
         (self.answered, self.in_flight.len())
     }
 
-    /// Waits for the next answer. Poll this only while something is unanswered.
+    /// Waits for the next acknowledgement. Poll this only while a batch is in flight.
     pub async fn next_answer(&mut self) -> Result<(), JobError> {
         if let Some(answer) = self.in_flight.next().await {
             let sent =
@@ -372,14 +372,14 @@ impl OutputWriter {
         Ok(())
     }
 
-    /// The end of the results so far; `None` while some are not known to be in their log.
+    /// The end offset of the results in a target's log, or `None` while any output is in flight.
     pub fn results_end(&self, target: usize) -> Option<i64> {
         let target = self.targets.get(place_of_result(target))?.as_ref()?;
         let end = target.log.appended_end().max(target.log.high_watermark());
         self.is_drained().then_some(end)
     }
 
-    /// Waits until everything sent has been answered.
+    /// Waits until all sent batches are acknowledged.
     pub async fn drain(&mut self) -> Result<(), JobError> {
         while !self.is_drained() {
             self.next_answer().await?;
@@ -388,7 +388,7 @@ impl OutputWriter {
     }
 
     /// The value for [`crate::state::internal::CheckpointMeta::output_ends`]. All outputs must have
-    /// been answered.
+    /// been acknowledged.
     pub fn ends(&self) -> Vec<Option<i64>> {
         self.targets
             .iter()
@@ -481,17 +481,17 @@ fn sequence_of(count: u64) -> i32 {
     (count & 0x7fff_ffff) as i32
 }
 
-/// The number of outputs in a log whose last one has `last_sequence`. Sequences wrap around, so it
-/// is the first possible number from `at_least` on. `None` if that is half of all sequences further
-/// or more: the log then has fewer than `at_least` outputs.
+/// The number of outputs in a log whose last output has `last_sequence`. Sequences wrap around, so
+/// this is the smallest matching count that is not below `at_least`. Returns `None` if that is 2^30
+/// or more ahead, which means that the log has fewer than `at_least` outputs.
 fn count_after(at_least: u64, last_sequence: i32) -> Option<u64> {
     let next = (i64::from(last_sequence) + 1) as u64 & 0x7fff_ffff;
     let more = next.wrapping_sub(at_least) & 0x7fff_ffff;
     (more < 1 << 30).then_some(at_least + more)
 }
 
-/// Finds the generation of a producer id with which the output after the first `count` can go to
-/// `log`, from the given one on. Returns also how many outputs this log and `others` have.
+/// Finds the first generation of `producer_id`, starting at `from`, with which `log` accepts the
+/// output after the first `count`. Also returns how many outputs `log` and `others` have.
 async fn find_generation(
     log: &Arc<dyn JobLog>,
     others: &[Arc<dyn JobLog>],
@@ -506,13 +506,13 @@ async fn find_generation(
         let mut has_latest = false;
         let mut refuses = false;
         for log in others.iter().chain([log]) {
-            // The answer must not come from a broker that no longer leads.
+            // Catch up first, so that the sequence does not come from a deposed leader.
             log.catch_up().await?;
             let last = log.last_sequence(producer_id).await?;
             let there = last.and_then(|last| count_after(count, last));
             sent = sent.max(there.unwrap_or(0));
             has_latest |= there.is_some();
-            // In the end, this is about the log that the outputs go to.
+            // The target log comes last, so its value remains after the loop.
             refuses = last.is_some() && there.is_none();
             has_old |= refuses;
         }
@@ -525,7 +525,7 @@ async fn find_generation(
     ))
 }
 
-/// Searches a log for a producer's last batch.
+/// Scans a log from offset `from` for a producer's last sequence number.
 async fn find_last_sequence(
     log: &Arc<dyn JobLog>,
     producer_id: i64,

@@ -1,8 +1,8 @@
-//! Holds back the merge tasks in front of a stage that is far behind. Combine stops much earlier,
-//! but a join can make any amount of exchanges from one batch, which would fill the disk.
+//! Pauses the merge tasks upstream of a stage that lags far behind. Combine pauses much earlier,
+//! but a join can produce unbounded exchanges from one batch, which would fill the disk.
 //!
-//! A task applies its log whatever its senders do, and the last stage is never held back. So the
-//! stages cannot block each other.
+//! The stages cannot deadlock: a task applies its log regardless of its senders, and the last stage
+//! is never paused.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,11 +16,11 @@ use crate::error::JobError;
 use crate::partitions::log::JobLog;
 use crate::status::JobStatus;
 
-/// Earlier stages wait while a task is this many records behind, each of about 32 KiB at most.
+/// Earlier stages pause while a task lags by this many records, each of up to about 32 KiB.
 const LAG_MAX: i64 = if cfg!(test) { 256 } else { 16_384 };
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Sets [`MergeLinks::held_below`] until it is told to stop. `tasks` are by internal partition.
+/// Updates [`MergeLinks::held_below`] until stopped. `tasks` is indexed by internal partition.
 pub async fn throttle(
     layout: Layout,
     tasks: Vec<(Arc<dyn JobLog>, MergeHandle)>,
@@ -31,7 +31,8 @@ pub async fn throttle(
         let Some((log, merge)) = tasks.get(partition.unsigned_abs() as usize) else {
             return false;
         };
-        // A task at its limit needs the batches in which it looks for relief.
+        // Batches that a full task has searched are not lag: it needs more to find one that frees
+        // state.
         let examined = |job: &mut JobStatus| job.merges.get(partition)?.progress.examined_to;
         let examined = links.status.update(examined).unwrap_or(0);
         let position = merge.applied.load(Ordering::Acquire).max(examined);

@@ -1,4 +1,4 @@
-//! Joins the times of all merge tasks that write to a derived partition into that partition's time.
+//! Combines the times of all merge tasks that write to a derived partition into one time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,9 +17,9 @@ pub struct WriterTimes {
     published: Arc<DerivedTimes>,
     /// How many tasks write to each derived partition.
     writers: usize,
-    /// The derived partitions that only later versions write. They get the time of the first.
+    /// The derived partitions that only later versions write. They report partition 0's time.
     later: Range<i32>,
-    /// By derived partition, and then by internal partition.
+    /// The last reported times, by derived partition and then by internal partition.
     known: Mutex<BTreeMap<i32, BTreeMap<i32, DerivedTime>>>,
 }
 
@@ -58,7 +58,7 @@ impl WriterTimes {
         }
     }
 
-    /// What a task has reported last.
+    /// The times that the task of internal partition `writer` last reported.
     pub fn of(&self, writer: i32) -> Times {
         let known = self.lock();
         let own =
@@ -67,7 +67,7 @@ impl WriterTimes {
     }
 }
 
-/// What holds for the results of both writers.
+/// Combines two writers' times: the earlier of each time, and the higher end offset.
 fn least(one: DerivedTime, other: &DerivedTime) -> DerivedTime {
     DerivedTime {
         end_offset: one.end_offset.max(other.end_offset),

@@ -15,7 +15,8 @@ use streamgauge_stream::merge::{Dropped, Outputs};
 
 use super::{Losses, RecentCounts, count_reason};
 
-/// Without a bound, one missed record would mark all future windows of a job without `max_ahead`.
+/// How far ahead missed records mark windows as incomplete. Without this bound, one missed record
+/// would mark all future windows of a job without `max_ahead`.
 const MARKED_AHEAD_MS_MAX: i64 = 3_600_000;
 
 /// The offset counts of one merge task, by source partition.
@@ -26,16 +27,16 @@ pub struct Ledger(pub(super) BTreeMap<i32, Entry>);
 #[serde(default)]
 pub(super) struct Entry {
     pub to_offset: i64,
-    /// Every internal partition counts all records of its offsets here, not only its own share.
+    /// The counts of all records up to `to_offset`, not only of this internal partition's share.
     #[serde(rename = "tally")]
     pub source_counts: SourceCounts,
-    /// The sent records that this internal partition has found to be late, or could not evaluate.
+    /// The records that this internal partition found late, and those it could not evaluate.
     pub late: u64,
     pub failed: u64,
 }
 
 impl Ledger {
-    /// See [`SourceCounts::current_at_ms`].
+    /// The [`SourceCounts::current_at_ms`] of each source partition that has one.
     pub fn current_at_ms(&self) -> Vec<(i32, i64)> {
         let times = self
             .0
@@ -72,13 +73,13 @@ impl Ledger {
             .map(|it| (it.to_offset, it.source_counts))
     }
 
-    /// See [`SourceCounts::table`].
+    /// The [`SourceCounts::table`] of each source partition that has one.
     pub fn tables(&self) -> Vec<(i32, TableSummary)> {
         let summary = |(source, it): (&i32, &Entry)| Some((*source, it.source_counts.table?));
         self.0.iter().filter_map(summary).collect()
     }
 
-    /// See `Merger::source_position`.
+    /// The sum of the applied offsets of all source partitions; see `Merger::source_position`.
     pub(super) fn position(&self) -> u64 {
         let offsets = self.0.values().map(|entry| distance(0, entry.to_offset));
         offsets.fold(0, u64::saturating_add)
@@ -104,12 +105,12 @@ pub struct LedgerWriter {
 }
 
 struct Batch {
-    /// `None` for a batch of an earlier release.
+    /// The batch's counts from combine. `None` if an earlier release wrote the batch.
     offset_counts: Option<OffsetCounts>,
     /// The late and failed records, by source partition and offset. A record with several rows
     /// counts once.
     troubles: BTreeMap<(i32, i64), Trouble>,
-    /// The event times of the losses whose size is unknown.
+    /// The event time ranges in which an unknown number of records were lost.
     lost: Incomplete,
     /// The windows after this time were open before the batch.
     late_at_ms: i64,
@@ -124,8 +125,8 @@ enum Trouble {
 }
 
 impl LedgerWriter {
-    /// The first call of [`LedgerWriter::finish`] adds the offsets that the restored state has and
-    /// the ledger lacks, as in a checkpoint of an earlier release.
+    /// Resumes a restored ledger. The first [`LedgerWriter::finish`] adds any offsets that the
+    /// restored state has and the ledger lacks, as with a checkpoint of an earlier release.
     pub fn new(ledger: Ledger) -> LedgerWriter {
         let mut ledger_writer = LedgerWriter {
             ledger,
@@ -184,7 +185,7 @@ impl LedgerWriter {
         }
         for dead in outputs.dead_letters.iter().filter(|it| it.is_from_merge) {
             let (reason, record) = (&dead.letter.reason, &dead.letter.record);
-            // The result of a window has no source record.
+            // A window's result has no source record (its offset is negative), so always count it.
             if note(record, Trouble::Failed) || record.offset < 0 {
                 let latest = (&BadRecord::from(record)).into();
                 count_reason(&mut self.losses.reasons, reason, 1, latest);
@@ -298,7 +299,8 @@ impl LedgerWriter {
         };
         let mut offset_ranges = offset_ranges.peekable();
         if offset_ranges.peek().is_none() {
-            // A later stage knows only the records that it has found late or unreadable.
+            // A later stage has no offset ranges, so add entries for its late or unreadable
+            // records.
             for (source, _) in troubles.keys().filter(|(source, _)| *source >= 0) {
                 self.ledger.0.entry(*source).or_default();
             }
@@ -330,7 +332,7 @@ impl LedgerWriter {
             entry.to_offset = offset_range.to_offset;
         }
         for ((source, _), trouble) in troubles {
-            // A result that is too large may have no source record.
+            // There may be no entry, since an oversized result may have no source record.
             match (self.ledger.0.get_mut(&source), trouble) {
                 (Some(entry), Trouble::Late) => entry.late += 1,
                 (Some(entry), Trouble::Failed) => entry.failed += 1,

@@ -10,7 +10,7 @@ use streamgauge_stream::loss_meter::LossMeter;
 
 use super::reasons::Reasons;
 
-/// Counts are recent for this long after the end of their interval.
+/// How long after the end of their interval counts are still considered recent.
 const RECENT_MS: i64 = 3_600_000;
 const INTERVAL_MS: i64 = 300_000;
 
@@ -26,7 +26,8 @@ pub struct Losses {
     /// The event time before which the job has no records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) first_ms: Option<i64>,
-    /// Unreadable records by reason. The first task has combine's, and each task its own failures.
+    /// Unreadable records by reason: this task's own failures, and in the first task also
+    /// combine's.
     pub(super) reasons: Reasons,
     pub(super) filtered: Filtered,
     /// The recent counts, by the end of their interval on the broker's clock.
@@ -46,7 +47,7 @@ pub struct Filtered {
     pub results: u64,
 }
 
-/// The number of late records among a total.
+/// A count of late records, with the total number of records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LateShare {
@@ -60,10 +61,10 @@ pub struct LateShare {
 pub(crate) struct RecentCounts {
     /// The records that combine has sent to merge.
     pub records: u64,
-    /// The sent records that merge has found late, or could not evaluate.
+    /// The records that merge found late, and those it could not evaluate.
     pub late: u64,
     pub failed: u64,
-    /// The records that combine has not sent.
+    /// The records that combine did not send, because they were filtered or unreadable.
     pub filtered: u64,
     pub unreadable: u64,
     /// The unreadable records that have passed the filter.
@@ -96,7 +97,7 @@ impl RecentCounts {
 }
 
 impl Losses {
-    /// The fields that the job leader needs.
+    /// A copy with only the fields that the job leader needs.
     pub fn report(&self) -> Losses {
         Losses {
             windows: self.windows.clone(),
@@ -126,13 +127,14 @@ impl Losses {
         }
     }
 
-    /// The counts of the hour up to the job's last record.
+    /// The counts for the hour before the job's last record.
     pub(super) fn latest_of(all: &BTreeMap<i32, Losses>) -> RecentCounts {
         let ends = all.values().flat_map(|it| &it.recent).map(|(end, _)| *end);
         Losses::recent_of(all, ends.max().unwrap_or(0))
     }
 
-    /// The counts of the last hour. Each task counts all records, but only its own late ones.
+    /// The counts for the last hour, over all tasks. Each task counts all records, but only its own
+    /// late ones.
     pub(super) fn recent_of(all: &BTreeMap<i32, Losses>, now_ms: i64) -> RecentCounts {
         let mut total = RecentCounts::default();
         for losses in all.values() {

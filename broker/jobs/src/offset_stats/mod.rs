@@ -17,7 +17,7 @@ pub(crate) use reasons::{Reasons, count_reason};
 pub use reasons::{RecordExample, UnreadableRecords};
 pub(crate) use tracker::{OffsetTracker, Sent, missed_warning};
 
-/// What became of the offsets of a source partition, or of all of them. The other fields add up to
+/// The offsets of one or all source partitions, counted by outcome. The other fields add up to
 /// `end_offset`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,7 +35,7 @@ pub struct Account {
     pub missed: u64,
     /// Transaction markers, aborted records, and compacted records that the job does not need.
     pub no_record: u64,
-    /// Offsets that a broker of an earlier release has read.
+    /// Offsets read by an earlier release, which kept no counts.
     pub uncounted: u64,
     pub end_offset: u64,
 }

@@ -1,4 +1,4 @@
-//! Derives a job's accounts and gaps from the ledgers of its merge tasks.
+//! Derives a job's offset statistics and gaps from the ledgers of its merge tasks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::ledger::{Entry, Ledger, distance};
 use super::{Account, Filtered, LateShare, Losses, Reasons, RecentCounts, count_reason};
 
-/// The most partitions that a warning names.
+/// The maximum number of partitions listed in a warning.
 const NAMED_MAX: usize = 3;
 
 /// The job leader's view of the source offsets of one job version.
@@ -29,7 +29,7 @@ pub struct OffsetTracker {
     losses: BTreeMap<i32, Losses>,
     /// The internal partitions after the first stage.
     later: Range<i32>,
-    /// The ledgers in transit through later stages, by internal partition of the first stage.
+    /// Ledgers whose records are still passing through later stages, by first-stage partition.
     passing: BTreeMap<i32, Passing>,
     /// Combine's progress in each source partition.
     pub sent: BTreeMap<i32, Sent>,
@@ -41,8 +41,8 @@ pub struct OffsetTracker {
 #[derive(Debug, Default)]
 struct Passing {
     passed: Ledger,
-    /// The next ledger to pass. The latest one cannot serve: in a busy job it is always ahead of
-    /// the last stage.
+    /// The next ledger to pass all stages. The latest ledger cannot be used, since in a busy job it
+    /// is always ahead of the last stage.
     next: Option<Ledger>,
 }
 
@@ -76,7 +76,7 @@ impl OffsetTracker {
         self.ledgers.get(&internal_partition)
     }
 
-    /// Returns true if the ledger has more missed offsets than the previous one.
+    /// Stores a task's ledger. Returns true if it has more missed offsets than the previous one.
     pub fn set_ledger(&mut self, internal_partition: i32, ledger: Ledger) -> bool {
         let missed = ledger.missed();
         let before = self.ledgers.insert(internal_partition, ledger);
@@ -87,7 +87,7 @@ impl OffsetTracker {
         self.losses.get(&internal_partition)
     }
 
-    /// Returns true if the incomplete windows may have changed.
+    /// Stores a task's losses. Returns true if the incomplete windows may have changed.
     pub fn set_losses(&mut self, internal_partition: i32, losses: Losses) -> bool {
         let is_same = self
             .losses(internal_partition)
@@ -102,14 +102,15 @@ impl OffsetTracker {
         self.losses
             .values()
             .for_each(|it| all.overlay(&it.windows, Overlap::Sum));
-        // After a failover, the sum of only some tasks must not replace a stored major loss.
+        // Until all tasks have reported, as after a failover, drop minor losses, so that a partial
+        // sum cannot replace a stored major loss.
         if (0..self.later.end).any(|it| !self.losses.contains_key(&it)) {
             all.drop_minor();
         }
         all
     }
 
-    /// See [`streamgauge_stream::merge::Dropped::session_ms`].
+    /// The maximum [`streamgauge_stream::merge::Dropped::session_ms`] of all tasks.
     pub(crate) fn session_ms(&self) -> i64 {
         self.losses
             .values()
@@ -118,7 +119,7 @@ impl OffsetTracker {
             .unwrap_or(0)
     }
 
-    /// See [`streamgauge_stream::merge::Dropped`].
+    /// The total count of [`streamgauge_stream::merge::Dropped`] over all tasks.
     pub fn dropped(&self) -> u64 {
         self.losses.values().map(|it| it.dropped).sum()
     }
@@ -131,8 +132,9 @@ impl OffsetTracker {
         }
     }
 
-    /// The unreadable records of this version. A merge task can be ahead of the account, so the
-    /// counts are capped to the account's `total`. Dropped results are in no account.
+    /// This version's unreadable records by reason. A merge task can be ahead of the offset
+    /// statistics, so the counts are capped at their `total`. Dropped results have no offset, and
+    /// are exempt.
     pub(crate) fn reasons(&self, mut total: u64) -> Reasons {
         let mut all = Vec::from_iter(self.losses.values().flat_map(|it| &it.reasons));
         all.sort_by_key(|(_, it)| it.latest.timestamp_ms);
@@ -150,7 +152,7 @@ impl OffsetTracker {
         reasons
     }
 
-    /// The counts of the hour up to the job's last record.
+    /// The record counts for the hour before the job's last record.
     pub(crate) fn latest(&self) -> RecentCounts {
         Losses::latest_of(&self.losses)
     }
@@ -160,8 +162,8 @@ impl OffsetTracker {
         Losses::recent_of(&self.losses, now_ms).late_share()
     }
 
-    /// Advances to the ledgers that the later stages have passed. `position_of` gives the source
-    /// position of an internal partition, once that has reported one.
+    /// Advances each first-stage task to the latest ledger whose records have passed all stages.
+    /// `position_of` returns an internal partition's source position, if it has reported one.
     pub fn settle(&mut self, position_of: impl Fn(i32) -> Option<u64>) {
         let Some(Some(reached)) = self.later.clone().map(position_of).min() else {
             return;
@@ -196,7 +198,7 @@ impl OffsetTracker {
         disorder
     }
 
-    /// The account of a source partition that ends at this offset; `None` without a ledger.
+    /// The offset statistics of a source partition up to `end_offset`; `None` without a ledger.
     pub fn account(&self, source: i32, end_offset: i64) -> Option<Account> {
         let start_offset = *self.start_offsets.get(&source)?;
         let entries = Vec::from_iter(self.passed().into_iter().map(|(partition, ledger)| {
@@ -212,10 +214,11 @@ impl OffsetTracker {
             ..
         } = self.applied(source, &entries)?;
         let entries = || entries.iter().map(|(_, entry)| entry);
-        // After a crash, records that one internal partition has applied may be missed by another.
+        // Take the maximum: after a crash, one internal partition may miss records that another
+        // applied.
         let behind = entries().filter(|entry| entry.source_counts.missed_to <= to_offset);
         let missed = behind.map(|entry| entry.source_counts.missed.total()).max();
-        // Each count is taken from the remaining offsets, so that no offset is counted twice.
+        // Cap each count at the remaining offsets, so that no offset is counted twice.
         let mut left = distance(start_offset, to_offset);
         let mut take = |count: u64| {
             let taken = count.min(left);
@@ -297,7 +300,7 @@ impl OffsetTracker {
     }
 }
 
-/// The warning of a job with open gaps. Alert rules cannot be reset.
+/// The warning for a job with open gaps. `may_reset` is false for alert rules.
 pub fn missed_warning(job: &str, gaps: &JobGaps, may_reset: bool) -> Option<Warning> {
     let summary = match gaps.records() {
         0 => return None,

@@ -1,5 +1,5 @@
-//! Keeps the offsets of aborted records in a read, where they would otherwise look like those of
-//! compacted records.
+//! Replaces aborted batches in a read with empty ones, so that their offsets are not mistaken for
+//! those of compacted records.
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::BatchIter;

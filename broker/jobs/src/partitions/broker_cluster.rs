@@ -1,4 +1,4 @@
-//! The broker as jobs see it: partitions by their handles and views, metadata by the controller.
+//! Implements the jobs' cluster and log traits with a broker's partitions and controller.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -122,7 +122,7 @@ impl JobLog for PartitionHandle {
             let view = partition.view();
             let (start, stable_offset) = (view.log_start_offset(), view.last_stable_offset());
             if time_ms == i64::MIN && start < view.reader().log_start_offset() {
-                // Readers of recent records ask this too, and must not depend on the store.
+                // Avoid the remote store: readers of recent records make this request too.
                 return Ok(start);
             }
             let (log, deadline) = (partition.tiers(), Instant::now() + tiers::WAIT_MAX);
@@ -217,7 +217,7 @@ impl JobLog for PartitionHandle {
             let found = producers
                 .iter()
                 .find(|producer| producer.producer_id == producer_id);
-            // The entry may come from batches without sequences.
+            // The sequence is negative if the producer's batches had none.
             Ok(found
                 .map(|producer| producer.last_sequence())
                 .filter(|last| *last >= 0))
@@ -225,7 +225,7 @@ impl JobLog for PartitionHandle {
     }
 }
 
-/// A partition as a broker sees it.
+/// A broker's access to one partition, whether it is local or remote.
 struct BrokerPartition {
     node: Arc<Node>,
     key: PartitionKey,
@@ -236,7 +236,7 @@ impl PartitionPlace for BrokerPartition {
     fn replica(&self) -> Option<Arc<dyn JobLog>> {
         let topic = self.node.topics.by_id(self.key.topic_id)?;
         let replica = topic.partition(self.key.index)?;
-        // The leader has a sound copy of what a corrupt follower cannot read.
+        // Treat a corrupt follower as absent, so that reads go to the leader's intact copy.
         if replica.view().is_damaged() && !replica.view().is_serving() {
             return None;
         }
@@ -299,9 +299,8 @@ impl Liveness for BrokerPartition {
     }
 }
 
-/// The most requests that other brokers hold back until there is an update. The bound leaves room
-/// for the other requests that a peer takes at the same time. Beyond it, the peer is polled
-/// instead.
+/// The limit on concurrent long polls to other brokers, which leaves a peer capacity for other
+/// requests. Beyond it, short polls are used instead.
 const LONG_POLLS_MAX: usize = 128;
 const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -309,9 +308,9 @@ const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct BrokerCluster {
     node: Arc<Node>,
     long_polls: Arc<Semaphore>,
-    /// The number of attempts to catch up with the metadata that have begun.
+    /// The number of metadata catch-up attempts that have started.
     catch_ups: AtomicU64,
-    /// Locked during an attempt, so that all jobs which wait meanwhile share the next one.
+    /// Locked during a catch-up attempt, so that all waiting jobs share the next one.
     caught_up: Mutex<CaughtUp>,
     /// The memory that the process may use, if that is known.
     memory_bytes: Option<usize>,
@@ -321,18 +320,18 @@ pub struct BrokerCluster {
 
 #[derive(Default)]
 struct CaughtUp {
-    /// The number of the last attempt that has ended.
+    /// The number of the last finished attempt.
     attempt: u64,
     failed_at: Option<Instant>,
 }
 
-/// How long jobs wait for the controller to say where the metadata log ends.
+/// Timeout for requesting the metadata log's end offset from the controller.
 const CONTROLLER_PATIENCE: Duration = Duration::from_secs(1);
-/// How long they wait for this broker to apply the log up to there.
+/// Timeout for this broker to apply the metadata log up to that end offset.
 const APPLY_PATIENCE: Duration = Duration::from_secs(10);
-/// After waiting in vain, jobs go by the metadata here for this long.
+/// After a failed catch-up, jobs use the local metadata for this long without retrying.
 const CATCH_UP_BACKOFF: Duration = Duration::from_secs(5);
-/// Between two attempts to pause a job that may have crashed the broker.
+/// Retry interval for pausing a job that may have crashed the broker.
 const PAUSE_RETRY: Duration = Duration::from_millis(200);
 
 impl BrokerCluster {
@@ -348,7 +347,7 @@ impl BrokerCluster {
         }
     }
 
-    /// For the view that runs the broker's jobs. The process may use `memory_bytes`.
+    /// Sets the process's memory limit and the crash detector, for the instance that runs jobs.
     pub fn with_safeguards(
         self,
         memory_bytes: Option<usize>,
@@ -361,8 +360,8 @@ impl BrokerCluster {
         }
     }
 
-    /// Pauses the jobs that may have crashed this broker, for all brokers. Until the metadata says
-    /// so, they are paused only here.
+    /// Pauses, cluster-wide, the jobs that may have crashed this broker. Until that is committed to
+    /// the metadata, they are paused only locally.
     pub async fn pause_suspects(self: Arc<Self>) {
         for job in self.crashes.suspects() {
             let Some(reason) = self.crashes.suspicion(&job, self.node.id()) else {
@@ -403,7 +402,7 @@ impl BrokerCluster {
         })
     }
 
-    /// The value of a setting that may have been changed since the broker started with `at_start`.
+    /// The current value of a dynamic setting, or `at_start` if it has not been changed.
     fn dynamic_setting(&self, name: &str, at_start: i64) -> i64 {
         let node = &self.node;
         let changed = node
@@ -417,7 +416,8 @@ impl BrokerCluster {
         self.node.config.voters().len() == 1 && brokers <= 1
     }
 
-    /// Returns false if the controller does not answer, or the image does not follow in time.
+    /// Waits until the local metadata has caught up with the controller. Returns false if the
+    /// controller does not respond, or on a timeout.
     async fn await_metadata(&self) -> bool {
         let (node, controller) = (&self.node, &self.node.controller);
         let mut end_offset = controller.log().view().high_watermark();
@@ -514,7 +514,7 @@ impl JobCluster for BrokerCluster {
 
     fn catch_up(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            // Clients get their metadata from this broker's image.
+            // A single broker is always up to date: clients get their metadata from its image.
             if self.is_only_broker() {
                 return;
             }
@@ -561,7 +561,7 @@ impl JobCluster for BrokerCluster {
 
     fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>> {
         if self.is_only_broker() {
-            // No other broker can be the leader.
+            // Use the local replica directly, since no other broker can be the leader.
             let handle = self.node.topics.by_id(topic_id)?.partition(partition)?;
             return Some(Arc::new(handle));
         }
@@ -701,7 +701,7 @@ impl JobCluster for BrokerCluster {
             Some(internal) => node
                 .leadership(internal.topic_id, 0)
                 .is_some_and(|known| known.leader == node.id()),
-            // The topic does not exist yet. The controller is to create it.
+            // The topic does not exist yet, so the active controller runs the job and creates it.
             None => node.controller.is_active(),
         }
     }
@@ -766,7 +766,8 @@ impl JobCluster for BrokerCluster {
     fn memory_bytes_max(&self) -> usize {
         let at_start = self.node.config.aggregation_memory_bytes_max;
         let bytes = self.dynamic_setting(AGGREGATION_MEMORY_BYTES_MAX, at_start);
-        // State sizes are estimates, the budget has a reserve, and the rest needs memory too.
+        // Default to a quarter of the memory: state sizes are estimates, the budget has a reserve,
+        // and the rest of the broker needs memory too.
         let by_default = self.memory_bytes.map_or(usize::MAX, |bytes| bytes / 4);
         usize::try_from(bytes).unwrap_or(by_default)
     }
@@ -777,7 +778,7 @@ impl JobCluster for BrokerCluster {
         let at_start = at_start.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         let bytes = self.dynamic_setting(AGGREGATION_DISK_BYTES_MAX, at_start);
         usize::try_from(bytes).unwrap_or_else(|_| {
-            // Half of the disk is left for topics.
+            // Default to half of the disk, leaving the rest for topics.
             let bytes = node.cluster.space.get().map(|it| it.disk_bytes() / 2);
             bytes.map_or(usize::MAX, |it| usize::try_from(it).unwrap_or(usize::MAX))
         })

@@ -1,5 +1,5 @@
-//! The trait through which the runtime uses the cluster's metadata. So it runs with the controller
-//! and with a cluster in memory alike.
+//! The trait through which the job runtime accesses cluster metadata, so that it can run against
+//! the real controller or an in-memory cluster.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,9 +25,9 @@ use super::reader::PartitionReader;
 use crate::safeguards::budget::StateBudget;
 use crate::safeguards::crashes::CrashDetector;
 
-/// Reads topics, and asks for changes to them.
+/// Reads topic metadata, and requests changes to it.
 pub trait JobCluster: Send + Sync + 'static {
-    /// The value changes whenever the metadata does.
+    /// A receiver that is notified whenever the metadata changes.
     fn changes(&self) -> watch::Receiver<u64>;
 
     /// Every topic with a declaration.
@@ -44,13 +44,13 @@ pub trait JobCluster: Send + Sync + 'static {
 
     fn topic(&self, name: &str) -> Option<TopicInfo>;
 
-    /// Resolves once the metadata here has all changes that clients can know of now. Gives up after
-    /// a while, so that jobs go on without a controller.
+    /// Resolves once the local metadata has all changes that clients may already have seen. Times
+    /// out after a while, so that jobs keep running without a controller.
     fn catch_up(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 
-    /// True if a topic's records get the time of their append.
+    /// True if the topic's records are timestamped with the log append time.
     fn has_append_times(&self, topic: &str) -> bool;
 
     /// The link that fills a topic, if it is a mirror.
@@ -75,14 +75,13 @@ pub trait JobCluster: Send + Sync + 'static {
     /// The log of a partition; `None` if the partition does not exist.
     fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>>;
 
-    /// For reading a partition now and then. If there is no such partition, every request fails.
+    /// A reader for occasional access to a partition. If that does not exist, every request fails.
     fn reader(&self, topic_id: Uuid, partition: i32) -> PartitionReader;
 
-    /// True if this broker is to run the job with this internal topic.
+    /// True if this broker should run the job with this internal topic.
     fn runs_here(&self, internal_topic: &str) -> bool;
 
-    /// The broker that leads a partition, and so is to do the work of jobs on it. `None` if there
-    /// is none.
+    /// The partition's leader, which does the jobs' work on it. `None` if there is no leader.
     fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32>;
 
     /// Sends a request of [`crate::remote::worker`] to another broker.
@@ -93,7 +92,7 @@ pub trait JobCluster: Send + Sync + 'static {
         time_max: Duration,
     ) -> BoxFuture<'static, Result<Bytes, String>>;
 
-    /// Allows a request that the other broker holds back for a while, unless there are too many.
+    /// Acquires a permit for a long poll to another broker. `None` if too many are in flight.
     fn hold_request(&self) -> Option<OwnedSemaphorePermit>;
 
     /// Reports a step of a version to the controller. It is no error if the step is outdated.
@@ -104,45 +103,43 @@ pub trait JobCluster: Send + Sync + 'static {
         step: Step,
     ) -> BoxFuture<'static, Result<(), String>>;
 
-    /// The most memory that the state of one internal partition may take on this broker. May change
-    /// with the metadata.
+    /// The memory limit for the state of one internal partition on this broker. May change with the
+    /// metadata.
     fn state_bytes_max(&self) -> usize {
         MergerConfig::default().state_bytes_max
     }
 
-    /// The most memory that the state of all jobs may take on this broker. May change with the
-    /// metadata.
+    /// The memory limit for the state of all jobs on this broker. May change with the metadata.
     fn memory_bytes_max(&self) -> usize {
         usize::MAX
     }
 
-    /// The most that the internal logs may take of this broker's disk. May change with the
-    /// metadata.
+    /// The disk limit for all internal logs on this broker. May change with the metadata.
     fn disk_bytes_max(&self) -> usize {
         usize::MAX
     }
 
-    /// How much can be written before this broker's disk is at its floor.
+    /// The bytes that can be written before this broker's free disk space reaches its minimum.
     fn disk_room_bytes(&self) -> u64 {
         u64::MAX
     }
 
-    /// Whether this broker's disk is below its floor, so that it refuses records.
+    /// True if this broker's free disk space is below its minimum, so that it refuses records.
     fn is_low_on_space(&self) -> bool {
         false
     }
 
-    /// Where the jobs of this broker count their state.
+    /// The budget that tracks the state size of all jobs on this broker.
     fn state_budget(&self) -> Arc<StateBudget> {
         Arc::default()
     }
 
-    /// Where the jobs of this broker say what they are working on.
+    /// Tracks what this broker's jobs are working on, to attribute a crash to one of them.
     fn crash_detector(&self) -> Arc<CrashDetector> {
         Arc::default()
     }
 
-    /// The size of the largest result that a derived topic takes. `None` if the topic is unknown.
+    /// The largest result size that a derived topic accepts. `None` if the topic is unknown.
     fn result_bytes_max(&self, _topic: &str) -> Option<usize> {
         None
     }
@@ -152,12 +149,12 @@ pub trait JobCluster: Send + Sync + 'static {
         (Compression::None, None)
     }
 
-    /// False if the controller never plans a job anew to suit its sources.
+    /// False if the controller never replans a job to match its sources.
     fn replans_jobs(&self) -> bool {
         true
     }
 
-    /// The cores that bound the default parallelism of a new version.
+    /// The number of CPU cores, which bounds the default parallelism of a new version.
     fn cores(&self) -> Option<i32> {
         None
     }
@@ -177,7 +174,7 @@ pub trait JobCluster: Send + Sync + 'static {
         900_000
     }
 
-    /// The first offset that a link was to copy, if the topic is or was a mirror.
+    /// The offset at which mirroring started, if the topic is or was a mirror.
     fn mirror_start(&self, _topic_id: Uuid, _partition: i32) -> Option<i64> {
         None
     }
@@ -192,12 +189,12 @@ pub trait JobCluster: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// What the job of a derived topic has missed.
+    /// The stored gaps (missed records and incomplete windows) of a derived topic's job.
     fn job_gaps(&self, _topic_id: Uuid) -> Arc<JobGaps> {
         Arc::default()
     }
 
-    /// Stores a change of what the job of a derived topic has missed.
+    /// Stores a change to the gaps of a derived topic's job in the metadata.
     fn change_gaps(
         &self,
         _topic_id: Uuid,
@@ -221,7 +218,7 @@ pub trait JobCluster: Send + Sync + 'static {
         false
     }
 
-    /// Checks that the owner of a derived topic may read and write what its job does.
+    /// Checks that a derived topic's owner may read and write the topics that its job uses.
     fn check_owner(&self, _topic_id: Uuid, _plan: &Plan) -> Result<(), String> {
         Ok(())
     }
@@ -267,7 +264,7 @@ impl DerivedTopic {
     }
 }
 
-/// The topic that a name refers to at the moment, and its number of partitions.
+/// A topic's current id and number of partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicInfo {
     #[serde(with = "streamgauge_process::ids::base64")]

@@ -1,14 +1,14 @@
 //! A partition's log, whichever broker leads the partition.
 //!
-//! Committed records are read from the replica on this broker if there is one, also if it is a
-//! follower. Appends and requests go to the leader. Only a current replica tells where the log
-//! ends: one that is catching up or cut off from its leader counts as absent. A task then follows
-//! the leader's high watermark, closely while somebody waits for it to move. While the leader does
-//! not answer either, the log is not serving, so that nobody takes it for quiet.
+//! Committed records are read from the local replica if there is one, even a follower. Appends and
+//! requests go to the leader. Only an up-to-date replica supplies the log's end offset: one that is
+//! catching up or cut off from its leader counts as absent. A background task then polls the
+//! leader's high watermark, with long polls while there are waiters. While the leader does not
+//! respond either, the log is not serving, so that it is not mistaken for an idle one.
 //!
-//! Appends to a leader on another broker wait in a queue. They are sent one request at a time, each
-//! with everything that has gathered, so they arrive in order. After an error it is unknown what
-//! was appended: the caller must look.
+//! Appends to a remote leader are queued. One request is in flight at a time, and carries all
+//! queued batches, so they arrive in order. After an error it is unknown what was appended, so the
+//! caller must check the log.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,29 +30,28 @@ use super::reader::{PATIENCE, PartitionReader};
 /// An append request gets no more batches once it has this many bytes.
 const APPEND_BYTES_MAX: usize = 4 << 20;
 
-/// After this long without an answer, an append is given up.
+/// Timeout for an append request to a remote leader.
 const APPEND_PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long the leader may hold back its positions while they do not change.
+/// The long-poll timeout: how long the leader may wait for its positions to change.
 const WAIT_MS: u32 = 1_000;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How often the leader is asked for its positions while nobody waits for them to change.
+/// How often to poll the leader's positions while there are no waiters.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The leader's positions count as current for this long.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(3);
 
 type Queued = (Bytes, oneshot::Sender<Result<i64, LogError>>);
 
-/// A partition as one broker sees it.
+/// One broker's access to a partition: its local replica and its leader.
 pub trait PartitionPlace: Send + Sync + 'static {
-    /// The replica on this broker. It is serving if it is the leader.
+    /// The replica on this broker, if any. It is serving only if it is the leader.
     fn replica(&self) -> Option<Arc<dyn JobLog>>;
 
     /// The broker that leads the partition, if it is another one.
     fn leader(&self) -> Option<i32>;
 
-    /// Sends an operation to the leader. If there is no answer, the leader may have carried it out
-    /// all the same.
+    /// Sends an operation to the leader. If no response arrives, it may still have been executed.
     fn ask(
         &self,
         leader: i32,
@@ -63,20 +62,21 @@ pub trait PartitionPlace: Send + Sync + 'static {
 
 struct Shared {
     reader: PartitionReader,
-    /// The positions that the leader reported last, or that the replica here had last.
+    /// The last known positions, from the leader or from the local replica.
     told: Mutex<Option<Positions>>,
-    /// When the leader last reported them.
+    /// When the leader last reported its positions.
     answered_at: Mutex<Option<Instant>>,
     /// Appends below this offset have been acknowledged.
     appended_end: AtomicI64,
     waiters: Mutex<Vec<Arc<Notify>>>,
-    /// Notified when somebody begins to wait.
+    /// Notified when a waiter is registered.
     is_waited_for: Notify,
-    /// Notified when somebody finds that neither a replica here nor the leader tells the positions.
+    /// Notified when a caller finds that neither the local replica nor the leader has current
+    /// positions.
     is_unknown: Notify,
 }
 
-/// See the file's head.
+/// A [`JobLog`] that works wherever the partition's leader is; see the module documentation.
 pub struct ClusterLog {
     shared: Arc<Shared>,
     queue: mpsc::UnboundedSender<Queued>,
@@ -92,7 +92,7 @@ impl Drop for ClusterLog {
 }
 
 impl ClusterLog {
-    /// Must be called within a runtime, which runs the log's tasks.
+    /// Creates the log and spawns its tasks. Must be called within a tokio runtime.
     pub fn new(reader: PartitionReader) -> Self {
         let shared = Arc::new(Shared {
             reader,
@@ -144,7 +144,7 @@ impl Shared {
         }
     }
 
-    /// Takes the positions that the leader has just reported.
+    /// Stores the positions that the leader has just reported, and wakes waiters if needed.
     fn take_answer(&self, positions: Positions) {
         let was_answered = self.is_answered();
         self.tell(Some(positions));
@@ -172,7 +172,7 @@ impl Shared {
         waiters.iter().any(|waiter| Arc::strong_count(waiter) > 1)
     }
 
-    /// The leader has come at least as far as it has told, and as any replica.
+    /// A lower bound on the leader's positions: the maximum of its report and the local replica's.
     fn positions(&self) -> Option<Positions> {
         let own = self.reader.replica().map(|it| Positions::of(&*it));
         own.into_iter()
@@ -191,7 +191,7 @@ impl Shared {
 
     async fn catch_up(&self) -> Result<(), LogError> {
         let goal = self.reader.positions().await?;
-        // A follower stays in sync with a lag of up to 30 s. This shows what it lacks meanwhile.
+        // Record the leader's positions, since even an in-sync follower can lag by up to 30 s.
         self.tell(Some(goal));
         let changed = Arc::new(Notify::new());
         loop {
@@ -206,7 +206,7 @@ impl Shared {
             if !self.reader.has_leader_elsewhere() && !replica.is_serving() {
                 return Err(LogError::NotLeader);
             }
-            // A replica that starts over notifies nobody; only its positions show it.
+            // Poll as well, since a replica that starts over sends no notification.
             drop(tokio::time::timeout(RETRY_DELAY, changed.notified()).await);
         }
     }
@@ -248,11 +248,11 @@ async fn send_appends(shared: Arc<Shared>, mut queued: mpsc::UnboundedReceiver<Q
     }
 }
 
-/// Keeps track of the leader's positions while there is no current replica here.
+/// Polls the leader's positions while there is no up-to-date local replica.
 async fn follow(shared: Arc<Shared>) {
     loop {
         if shared.local().is_some() {
-            // Remember the positions for when the replica has been moved away.
+            // Remember the positions, in case the replica is moved to another broker.
             shared.tell(shared.positions());
             drop(tokio::time::timeout(LOOK_INTERVAL, shared.is_unknown.notified()).await);
             continue;

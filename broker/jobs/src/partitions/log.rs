@@ -1,5 +1,5 @@
-//! The trait through which jobs use a partition's log. So they run over the broker's partitions and
-//! over logs in memory alike.
+//! The trait through which jobs access a partition's log, so that they can run against the broker's
+//! partitions or in-memory logs.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub trait JobLog: Send + Sync + 'static {
     /// least one batch.
     fn read(&self, offset: i64, bytes_max: usize) -> BoxFuture<'static, Result<Chunk, LogError>>;
 
-    /// A new reader of the replica on this broker, if there is one.
+    /// A synchronous reader for parts of batches, if this broker has a replica.
     fn parts(&self) -> Option<Arc<dyn LogParts>> {
         None
     }
@@ -36,7 +36,7 @@ pub trait JobLog: Send + Sync + 'static {
     /// [`JobLog::stable_offset`] if there is none.
     fn offset_at(&self, time_ms: i64) -> BoxFuture<'static, Result<i64, LogError>>;
 
-    /// Resolves once the offsets known here are at least those that the leader has now.
+    /// Resolves once the local offsets have reached the leader's current ones.
     fn catch_up(&self) -> BoxFuture<'static, Result<(), LogError>> {
         Box::pin(std::future::ready(Ok(())))
     }
@@ -45,7 +45,7 @@ pub trait JobLog: Send + Sync + 'static {
     /// is open.
     fn stable_offset(&self) -> i64;
 
-    /// The offset up to which the log certainly goes. This may include acknowledged appends that
+    /// A lower bound on the log's end offset. It may include acknowledged appends that
     /// [`JobLog::stable_offset`] does not show yet.
     fn appended_end(&self) -> i64 {
         self.stable_offset()
@@ -60,15 +60,15 @@ pub trait JobLog: Send + Sync + 'static {
     /// The partition's leader epoch.
     fn leader_epoch(&self) -> i32;
 
-    /// True if the partition has a leader that can be asked.
+    /// True if the partition has a reachable leader.
     fn is_serving(&self) -> bool;
 
-    /// A promise about the append times of records that are still to come: that they are later than
-    /// `wanted_ms`, or as much of that as the leader's clock allows.
+    /// Requests a guarantee that future records get append times later than `wanted_ms`, or than
+    /// the closest time that the leader's clock allows.
     fn time_bound(&self, wanted_ms: i64) -> BoxFuture<'static, Result<TimeBound, LogError>>;
 
-    /// If this is the first partition of a job's internal topic: how far the results in a derived
-    /// partition are complete. See [`DerivedTimes::ask`].
+    /// The time up to which a derived partition's results are complete. Call this on the first
+    /// partition of the job's internal topic. See [`DerivedTimes::ask`].
     fn derived_time(
         &self,
         derived_partition: i32,
@@ -93,30 +93,30 @@ pub trait JobLog: Send + Sync + 'static {
         })
     }
 
-    /// Where a job that runs here reports what others ask with [`JobLog::derived_time`]. `None`
-    /// unless this broker leads the partition.
+    /// The shared state in which a local job publishes the times that [`JobLog::derived_time`]
+    /// returns. `None` unless this broker leads the partition.
     fn derived_times(&self) -> Option<Arc<DerivedTimes>>;
 
-    /// For a mirror: the end of the source partition, if the leader knows it and answers.
+    /// For a mirror: the source partition's end offset, if the leader responds and has it.
     fn source_end(&self) -> BoxFuture<'static, Option<SourceEnd>> {
         Box::pin(std::future::ready(None))
     }
 
-    /// [`JobLog::source_end`] with the source's last stable offset, or with its end if that is
-    /// unknown. A link copies only up to there.
+    /// [`JobLog::source_end`], plus the source's last stable offset (or its end offset if that is
+    /// unknown). A link copies records only up to that offset.
     fn source_ends(&self) -> BoxFuture<'static, Option<(SourceEnd, i64)>> {
         let end = self.source_end();
         Box::pin(async move { end.await.map(|end| (end, end.offset)) })
     }
 
-    /// Fails if something behind the log has ended, so that the log shows no more changes. It must
-    /// then be opened anew.
+    /// Fails if a background task of the log has ended, so that the log no longer updates. It must
+    /// then be reopened.
     fn check(&self) -> Result<(), LogError> {
         Ok(())
     }
 
     /// Registers `waiter` for one notification, at the next commit or change of state. Register
-    /// before you look at the log.
+    /// before checking the log.
     fn wake(&self, waiter: &Arc<Notify>);
 
     /// Moves the start of the log up to `before_offset`.
@@ -127,19 +127,19 @@ pub trait JobLog: Send + Sync + 'static {
     fn last_sequence(&self, producer_id: i64) -> BoxFuture<'static, Result<Option<i32>, LogError>>;
 }
 
-/// A piece of a log.
+/// The batches returned by one read of a log.
 #[derive(Debug, Clone, Default)]
 pub struct Chunk {
     /// Whole batches, one after another in each slice.
     pub slices: Vec<Bytes>,
-    /// The offset to read next. If nothing was found, it is the offset asked for.
+    /// The offset to read next. If nothing was found, this is the requested offset.
     pub next_offset: i64,
     /// The stable offset at the time of reading.
     pub stable_offset: i64,
 }
 
 impl Chunk {
-    /// The offset at which to go on after a read from `offset`.
+    /// The offset at which to continue after a read from `offset`.
     pub fn read_to(&self, offset: i64) -> i64 {
         // If the read found nothing and did not advance, compaction has removed everything below
         // the stable offset. (A read that did advance may have skipped aborted transactions.)
@@ -150,7 +150,7 @@ impl Chunk {
     }
 }
 
-/// The reason of [`JobLog::derived_time`] while the job that makes the results does not run.
+/// The error message of [`JobLog::derived_time`] while the upstream job is not running.
 pub(super) const NOT_STARTED: &str = "the job that writes the source topic has not started";
 
 /// Why an operation on a log failed.
@@ -162,7 +162,7 @@ pub enum LogError {
     OutOfRange { offset: i64, start_offset: i64 },
     #[error("{0}")]
     Failed(String),
-    /// A failure that passes if the caller waits.
+    /// A temporary failure that resolves if the caller waits.
     #[error("{1}")]
     Outage(Outage, String),
 }
@@ -175,12 +175,12 @@ impl LogError {
         }
     }
 
-    /// True if the records are in the remote store of a tiered topic, and that is slow or fails.
+    /// True if the failure is due to a tiered topic's remote store being slow or unavailable.
     pub fn is_of_remote_store(&self) -> bool {
         self.outage() == Some(Outage::RemoteStore)
     }
 
-    /// The error for records that cannot be unpacked.
+    /// Converts an error from decoding a batch. A lack of working memory becomes an outage.
     pub fn of_batch(error: impl Into<ReadError>) -> LogError {
         match error.into() {
             error @ ReadError::Memory(_) => {
@@ -191,7 +191,7 @@ impl LogError {
     }
 }
 
-/// The cause of a [`LogError::Outage`]. The names travel between brokers.
+/// The cause of a [`LogError::Outage`]. The variant names are sent between brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outage {
     DiskSpace,

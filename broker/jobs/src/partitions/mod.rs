@@ -1,4 +1,4 @@
-//! How jobs reach partitions and metadata, on this broker and on others.
+//! How jobs access partitions and metadata, on this broker and on others.
 
 mod aborted;
 pub mod broker_cluster;

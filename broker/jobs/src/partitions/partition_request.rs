@@ -25,8 +25,8 @@
 //!   failed          text │ outage u8, if it is one (0xf8 disk, 0xf9 remote store, 0xfa memory)
 //! ```
 //!
-//! UTF-8 has no byte from 0xf8 on. Release 0.1.6 sends no outage, and reads one as a replacement
-//! character at the end of the text.
+//! The outage bytes (0xf8 and above) never occur in UTF-8. Release 0.1.6 does not send them, and
+//! reads one as a replacement character at the end of the text.
 //!
 //! Numbers are big-endian. A leader answers only once the first entry of its term is committed.
 
@@ -77,7 +77,7 @@ pub enum Operation {
     Delete {
         before_offset: i64,
     },
-    /// Answered as soon as the positions differ from these, or when the time is up.
+    /// A long poll, which returns once the positions differ from these, or after `wait_ms`.
     Positions {
         high_watermark: i64,
         leader_epoch: i32,
@@ -114,7 +114,7 @@ pub struct Positions {
 }
 
 impl Positions {
-    /// The positions that a replica knows.
+    /// The current positions of a replica.
     pub fn of(log: &dyn JobLog) -> Self {
         Self {
             start_offset: log.start_offset(),
@@ -125,7 +125,7 @@ impl Positions {
     }
 }
 
-/// Encodes the request without the byte for its kind.
+/// Encodes a request, without the leading byte for the kind of cluster request.
 pub fn encode(key: PartitionKey, operation: &Operation) -> Bytes {
     let batches = match operation {
         Operation::Append(batches) => batches.iter().map(|batch| batch.len() + 4).sum(),
@@ -246,7 +246,7 @@ pub async fn serve(node: &Arc<Node>, request: Bytes) -> Bytes {
     serve_from(partition, request).await
 }
 
-/// Serves a request with the log that `partition` finds, if that log is the leader's.
+/// Serves a request from the log that `partition` returns, if that is the leader replica.
 pub async fn serve_from(
     partition: impl FnOnce(PartitionKey) -> Option<Arc<dyn JobLog>>,
     request: Bytes,
@@ -273,8 +273,7 @@ async fn answer_to(
 ) -> Result<(), LogError> {
     match operation {
         Operation::Append(batches) => {
-            // All batches enter the log before the first one is waited for, so that no other batch
-            // comes between them.
+            // Start all appends before awaiting any, so that no other batch is interleaved.
             let pending: Vec<_> = batches.into_iter().map(|batch| log.append(batch)).collect();
             for appended in pending {
                 answer.put_i64(appended.await?);
@@ -293,7 +292,7 @@ async fn answer_to(
         } => {
             let known = (high_watermark, leader_epoch);
             let wait = Duration::from_millis(u64::from(wait_ms.min(WAIT_MS_MAX)));
-            // If nothing has changed when the time is up, the answer says so.
+            // On a timeout, respond with the unchanged positions.
             drop(tokio::time::timeout(wait, wait_for_update(log, known)).await);
             if !log.is_serving() {
                 return Err(LogError::NotLeader);
@@ -380,7 +379,7 @@ fn encode_error(error: &LogError) -> Bytes {
     bytes.freeze()
 }
 
-/// Checks the status of an answer, and returns the rest. `offset` is the one that was asked for.
+/// Checks a response's status byte, and returns the rest. `offset` is the requested offset.
 fn body(mut answer: Bytes, offset: i64) -> Result<Bytes, LogError> {
     match answer.try_get_u8() {
         Ok(DONE) => Ok(answer),
@@ -408,7 +407,7 @@ fn unreadable() -> LogError {
     LogError::Failed("another broker's answer cannot be read".to_owned())
 }
 
-/// The base offsets of `count` batches.
+/// Decodes the response to an append: the base offsets of its `count` batches.
 pub fn appended(answer: Bytes, count: usize) -> Result<Vec<i64>, LogError> {
     let mut body = body(answer, -1)?;
     let offsets = (0..count).map(|_| body.try_get_i64().map_err(|_| unreadable()));
@@ -467,7 +466,8 @@ pub(crate) fn derived_progress(answer: Bytes) -> Result<(DerivedTime, Bytes), Lo
     Ok((time, body))
 }
 
-/// The age counts from `asked_at`, so that the brokers' clocks need not agree.
+/// Decodes a source end response. Its age is subtracted from `asked_at`, so that the brokers'
+/// clocks need not agree.
 pub fn source_end(answer: Bytes, asked_at: Instant) -> Option<SourceEnd> {
     source_ends(answer, asked_at).map(|(end, _)| end)
 }

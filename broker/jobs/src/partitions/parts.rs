@@ -2,8 +2,8 @@
 
 use streamgauge_storage::log::{PartReader, ReadError};
 
-/// Reads committed batches in parts, without verifying their checksums. Reads may wait for the
-/// disk. An error is its cause, in an operator's words.
+/// Reads parts of committed batches, without verifying their checksums. Reads may block on the
+/// disk. Errors are messages for operators.
 pub trait LogParts: Send + Sync + 'static {
     /// At least the first 128 bytes of the batch that holds `offset`, or all of a shorter one.
     fn head(&self, offset: i64) -> Result<Vec<u8>, String>;
@@ -14,11 +14,11 @@ pub trait LogParts: Send + Sync + 'static {
     /// A hint that a part is about to be read.
     fn will_read(&self, _offset: i64, _from: usize, _bytes: usize) {}
 
-    /// The disk space that moving the log's start up to `offset` would free; past the log's end,
-    /// the size of the whole log. Does not wait.
+    /// The disk space that advancing the log's start to `offset` would free. Past the log's end,
+    /// this is the size of the whole log. Does not block.
     fn bytes_before(&self, offset: i64) -> u64;
 
-    /// Says that nothing before `offset` is read again.
+    /// A hint that nothing before `offset` will be read again.
     fn release_before(&self, _offset: i64) {}
 }
 

@@ -1,5 +1,5 @@
-//! Reads a partition now and then, whichever broker leads it. A [`ClusterLog`] also follows the
-//! leader and appends, for which it has tasks.
+//! Occasional reads of a partition, whichever broker leads it. A [`ClusterLog`] adds background
+//! tasks that track the leader's positions and send appends.
 //!
 //! [`ClusterLog`]: super::cluster_log::ClusterLog
 
@@ -16,22 +16,22 @@ use super::partition_request::{self, Operation, Positions};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The health of a partition's local replica and of its leader, which [`PartitionPlace`] lacks.
+/// Health checks for a partition's local replica and leader, in addition to [`PartitionPlace`].
 pub(crate) trait Liveness: Send + Sync + 'static {
-    /// True if the replica here leads, or gets each record a moment after its leader.
+    /// True if the local replica is the leader, or an in-sync follower of a live leader.
     fn is_current(&self) -> bool;
 
-    /// True while clients may still wait for a vanished broker: for one that has led this
-    /// partition, or else for any.
+    /// True while clients may still be waiting for a vanished broker: a former leader of this
+    /// partition if `_of_this_partition` is set, otherwise any broker.
     fn has_stuck_clients(&self, _of_this_partition: bool) -> bool {
         false
     }
 }
 
-/// See the file's head.
+/// Reads a partition from the local replica or its leader, without background tasks.
 pub struct PartitionReader {
     place: Arc<dyn PartitionPlace>,
-    /// Without it, a replica is always current.
+    /// If this is `None`, the local replica always counts as up to date.
     liveness: Option<Arc<dyn Liveness>>,
 }
 
@@ -51,7 +51,7 @@ impl PartitionReader {
         }
     }
 
-    /// The replica here, however far behind. Its records are right, but its end says nothing.
+    /// The local replica, even if it lags. Its records are valid, but its end offset may be stale.
     pub(crate) fn replica(&self) -> Option<Arc<dyn JobLog>> {
         self.place.replica()
     }
@@ -67,7 +67,7 @@ impl PartitionReader {
         (self.liveness.as_ref()).is_some_and(|it| it.has_stuck_clients(of_this_partition))
     }
 
-    /// The replica here, if it leads.
+    /// The local replica, if it is the leader.
     pub(crate) fn led_here(&self) -> Option<Arc<dyn JobLog>> {
         self.replica().filter(|replica| replica.is_serving())
     }
@@ -76,7 +76,7 @@ impl PartitionReader {
         self.place.leader().is_some()
     }
 
-    /// Asks the leader, which is another broker.
+    /// Sends an operation to the leader. Fails unless that is another broker.
     pub(crate) async fn ask(
         &self,
         operation: &Operation,
@@ -127,7 +127,7 @@ impl PartitionReader {
         self.read_with(replica, offset, bytes_max).await
     }
 
-    /// Reads from this replica, or from the leader what the replica lacks.
+    /// Reads from `replica`, falling back to the leader for offsets that it lacks.
     pub(crate) async fn read_with(
         &self,
         replica: Option<Arc<dyn JobLog>>,
@@ -139,11 +139,11 @@ impl PartitionReader {
         };
         let is_leading = here.is_serving();
         if !is_leading && offset >= here.stable_offset() {
-            // The replica may be behind what somebody has seen before.
+            // The follower may lag behind an offset that the caller has already seen.
             return self.read_there(offset, bytes_max).await;
         }
         match here.read(offset, bytes_max).await {
-            // The replica may also keep less than its leader.
+            // A follower may also retain fewer records than its leader.
             Err(LogError::OutOfRange { .. }) if !is_leading => {
                 self.read_there(offset, bytes_max).await
             }

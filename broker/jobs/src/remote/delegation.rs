@@ -1,9 +1,10 @@
-//! Lets the leaders of busy source partitions fold their records, so that the job leader gets rows
-//! instead. The aggregator's `stream/combine/pre_aggregate.rs` says why the results are the same.
+//! Delegates pre-aggregation to the leaders of busy source partitions, so that the job leader
+//! receives partial aggregates instead of records. The aggregator's
+//! `stream/combine/pre_aggregate.rs` explains why the results are the same.
 //!
-//! Each broker has one request at a time, for all partitions that it leads. The job leader reads
-//! whatever is in no request: its own partitions, those with little traffic, and all after a
-//! failure.
+//! Each broker gets one request at a time, covering all partitions that it leads. The job leader
+//! reads the other partitions itself: its own, those with little traffic, and those whose request
+//! has failed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ pub struct Delegation {
 #[derive(Default)]
 struct Worker {
     partitions: Vec<i32>,
-    /// The sum of their ends when the period began.
+    /// The sum of these partitions' stable offsets at the start of the period.
     ends: Option<i64>,
     is_busy: bool,
     /// True if the last pre-aggregate reached the ends of the logs.
@@ -57,15 +58,15 @@ struct Asked {
     pre_aggregate: Option<PreAggregate>,
 }
 
-/// Says how the combiner gets the next records of a partition.
+/// How the combiner gets the next records of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
     Read,
-    /// A pre-aggregate of this broker has them.
+    /// Add the pre-aggregate that the broker with this id has returned.
     Add(i32),
-    /// A pre-aggregate is about to come. Later event times of other partitions wait for it.
+    /// Wait for an imminent pre-aggregate. Later event times of other partitions wait too.
     Await,
-    /// A broker gathers the records for a while.
+    /// Skip the partition for now: its leader is batching records in a long poll.
     Held,
 }
 
@@ -98,13 +99,13 @@ impl Delegation {
         self.workers.values().any(|it| it.asked.is_some())
     }
 
-    /// True if another broker would be asked for a backlog of this partition.
+    /// True if a backlog of this partition would be delegated to another broker.
     pub fn has_worker(&self, partition: i32) -> bool {
         let mut workers = self.workers.values();
         workers.any(|it| it.partitions.binary_search(&partition).is_ok())
     }
 
-    /// How many records each of the other brokers has folded.
+    /// The number of records that each other broker has pre-aggregated.
     pub fn records(&self) -> BTreeMap<i32, u64> {
         let records = self
             .workers
@@ -113,9 +114,9 @@ impl Delegation {
         records.filter(|(_, records)| *records > 0).collect()
     }
 
-    /// Asks the brokers that have enough records and no request. Partitions whose producers are
-    /// awaited are read here: a pre-aggregate does not tell how far a held watermark may move
-    /// later.
+    /// Requests pre-aggregates from brokers that have enough records and no pending request.
+    /// Partitions that wait for their producers are read locally, since a pre-aggregate does not
+    /// show how far a held watermark may advance later.
     pub fn ask(
         &mut self,
         combiner: &mut Combiner,
@@ -225,10 +226,10 @@ impl Delegation {
         (leader != self.job.config.broker_id).then_some(leader)
     }
 
-    /// Waits for the next answer; `None` if nobody was asked.
+    /// Waits for the next response, and stores it. Returns `None` if no request is pending.
     pub async fn next_answer(&mut self) -> Option<()> {
         let Ok((broker, answer)) = self.answers.join_next().await? else {
-            // Nobody knows whose request has failed.
+            // Reset everything, since a failed task does not identify its broker.
             *self = Delegation::new(self.job.clone(), Arc::clone(&self.spec));
             return Some(());
         };
@@ -276,8 +277,8 @@ impl Delegation {
     }
 }
 
-/// Says how long a broker may gather records without delaying a result. `None` if the watermarks of
-/// these partitions may be moved meanwhile, which would spoil the pre-aggregate.
+/// How long a broker may batch records without delaying a result. `None` if the watermarks of these
+/// partitions could be advanced meanwhile, which would invalidate the pre-aggregate.
 fn hold(
     job: &JobContext,
     spec: &JobSpec,

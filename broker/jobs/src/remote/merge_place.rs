@@ -1,8 +1,8 @@
-//! Keeps a merge task running on the broker that leads its internal partition, or at the job leader
-//! while that broker does not answer.
+//! Keeps a merge task running on the leader of its internal partition, or on the job leader while
+//! that broker does not respond.
 //!
-//! For a moment the task may run in both places. That does no harm: both make the same outputs from
-//! the same log, and the partitions take each output once.
+//! The task may briefly run on both brokers. That is harmless: both produce the same outputs from
+//! the same log, and the output partitions deduplicate them.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,11 +20,11 @@ use crate::status::JobStatus;
 
 /// How often to check which broker leads the partition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// The pause after a request that was not answered, or could not be held.
+/// The delay after a failed request, and between polls when no long poll is possible.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A broker is given up after so many requests in a row without an answer.
+/// A broker counts as unresponsive after this many consecutive failed requests.
 const SILENCES_MAX: usize = 3;
-/// After that, it is not asked for this long.
+/// How long to wait before retrying an unresponsive broker.
 const SHUNNED_FOR: Duration = Duration::from_secs(5);
 
 type Requests = mpsc::Receiver<oneshot::Sender<MergeState>>;
@@ -38,7 +38,7 @@ pub struct MergePlace {
 }
 
 impl MergePlace {
-    /// Runs until it is told to stop.
+    /// Runs the merge task, locally or remotely, until it is stopped.
     pub async fn run(self, mut requests: Requests) -> Result<(), JobError> {
         let mut silent = None;
         loop {
@@ -55,7 +55,8 @@ impl MergePlace {
             if *self.stop.borrow() {
                 return Ok(());
             }
-            // The next task does not tell of refusals in what it replays.
+            // Restart combine, since the next task does not report batches refused during its
+            // replay.
             self.links.note_refusal();
             self.links.pauses.set(self.setup.partition, None);
         }
@@ -120,7 +121,7 @@ impl MergePlace {
         }
     }
 
-    /// Returns false if the broker does not answer.
+    /// Runs the merge task on `broker`. Returns false if the broker does not respond.
     async fn run_on(&self, broker: i32, requests: &mut Requests) -> Result<bool, JobError> {
         let mut started = None;
         let running = async {
@@ -143,7 +144,7 @@ impl MergePlace {
         let patience = tokio::select! {
             biased;
             () = self.stopped() => Duration::MAX,
-            // The broker may be gone.
+            // Wait only briefly for a deposed leader to stop, since it may be down.
             () = deposed => HELD,
             ended = running => return ended,
         };
@@ -197,7 +198,8 @@ impl MergePlace {
                     self.take(*update);
                 }
                 Some(MergeAnswer::Ended(ended)) => {
-                    // An earlier job leader may still ask for a task of its own.
+                    // Delay the restart, since an earlier job leader may still request its own
+                    // task.
                     tokio::time::sleep(RETRY_DELAY).await;
                     return ended.map(|()| true);
                 }
@@ -206,7 +208,7 @@ impl MergePlace {
         }
     }
 
-    /// Paces the requests that cannot be held. An idle task is asked once a second.
+    /// Waits between polls when no long poll is possible: up to a second if the task is idle.
     async fn await_change(&self) {
         let is_idle = || {
             let progress =
@@ -222,7 +224,7 @@ impl MergePlace {
         }
     }
 
-    /// Passes on requests about the state. The asker repeats one that gets no answer.
+    /// Forwards state requests to the remote task. The requester retries any that is dropped.
     async fn pass_on(&self, broker: i32, id: u64, requests: &mut Requests) {
         while let Some(reply) = requests.recv().await {
             match self.ask(broker, MergeRequest::State { id }).await {

@@ -1,7 +1,7 @@
 //! The budgets of memory and disk that all jobs of a broker share.
 //!
-//! The same rules hold for the state that must stay in memory, and for the state on disk.
-//! A job that waits keeps its state. So other jobs cannot have the same limit as the largest one,
+//! The same rules apply to state that must stay in memory and to state on disk. A job that waits at
+//! its limit keeps its state. The other jobs therefore need a different limit than the largest one,
 //! or they would all wait with it:
 //!
 //! - The largest job may use what the others leave of the budget.
@@ -9,25 +9,25 @@
 //! - Every merge task may use its part of an eighth of the budget, so that small jobs go on even if
 //!   two large ones wait.
 //!
-//! On disk, a merge task counts by the size that its log may reach, which follows from its state.
-//! By the present size, tasks would wait for records that only applying can remove. A job without a
-//! task here, such as a paused one, counts by the size that its logs have.
+//! On disk, a merge task is charged the size that its log may reach, given its state. If the
+//! current size were used, tasks would wait for log space that only applying can free. A job
+//! without a local task, such as a paused one, is charged the actual size of its logs.
 //!
-//! Caches take the memory that is left. They can always shrink, so they make no job wait. Each task
-//! with a cache may use an equal part, and what the others do not use of theirs. The closed
-//! windows that late records revise share a quarter of the disk's budget in the same way.
+//! Caches use the remaining memory. They can always shrink, so they never make a job wait. Each
+//! task with a cache may use an equal share, plus whatever the others leave unused. Closed windows
+//! that are kept for late records share a quarter of the disk budget in the same way.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How often the internal logs are measured at most.
+/// The minimum interval between measurements of the internal logs.
 const MEASURE_INTERVAL_MS: u64 = 250;
 
 /// The state sizes of a broker's jobs.
 #[derive(Debug, Default)]
 pub struct StateBudget {
     usages: Mutex<Usages>,
-    /// Each task that restores its state has a clone.
+    /// Each task holds a clone while it restores its state, so the reference count tracks them.
     restores: Arc<()>,
 }
 
@@ -35,7 +35,7 @@ pub struct StateBudget {
 struct Usages {
     memory: Usage,
     disk: Usage,
-    /// The logs of the jobs without a task. Each is in `disk` as if it had one.
+    /// The log sizes of jobs without a local task. Each counts as one task in `disk`.
     idle_logs: BTreeMap<String, usize>,
     are_logs_full: bool,
     measured_at_ms: Option<i64>,
@@ -62,7 +62,7 @@ struct JobUsage {
     tasks: usize,
 }
 
-/// A merge task's part of the budgets. Dropping it frees that part.
+/// A merge task's share of the budgets, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct Share {
     budget: Arc<StateBudget>,
@@ -93,18 +93,18 @@ impl StateBudget {
         }
     }
 
-    /// The memory that each job could take in addition, if all took the same.
+    /// The unused memory budget, divided equally among the jobs.
     pub(crate) fn spare_bytes(&self, budget_bytes: usize) -> usize {
         let usage = &self.lock().memory;
         budget_bytes.saturating_sub(usage.bytes) / usage.jobs.len().max(1)
     }
 
-    /// Hold the result until the task's share has the size of its state.
+    /// Marks a restore as in progress. Hold the guard until the task's share includes its state.
     pub(crate) fn begin_restore(&self) -> Arc<()> {
         Arc::clone(&self.restores)
     }
 
-    /// True if the caller is to measure the logs, and to call [`StateBudget::set_logs`].
+    /// True if a measurement is due. The caller must then call [`StateBudget::set_logs`].
     pub(crate) fn claim_measurement(&self, now_ms: i64) -> bool {
         let at_ms = &mut self.lock().measured_at_ms;
         let is_due = at_ms.is_none_or(|at_ms| now_ms.abs_diff(at_ms) >= MEASURE_INTERVAL_MS);
@@ -177,7 +177,7 @@ impl Share {
         }
     }
 
-    /// The bound on that size, if the disk's budget is `budget_bytes`.
+    /// The limit for the log size of the task's closed windows, given the disk budget.
     pub fn closed_bytes_max(&self, budget_bytes: usize) -> usize {
         let (usages, available) = (self.budget.lock(), budget_bytes / 4);
         let unused = available.saturating_sub(usages.closed_bytes - self.closed_bytes);
@@ -192,31 +192,32 @@ impl Share {
         self.cache_bytes
     }
 
-    /// True if the task is large, and would grow into memory that other jobs are about to restore.
+    /// True if the task is large and should wait, to leave memory for jobs that are still
+    /// restoring.
     pub fn awaits_restores(&self, budget_bytes: usize) -> bool {
         self.bytes > budget_bytes / 16 && Arc::strong_count(&self.budget.restores) > 1
     }
 
-    /// The size that the task's state may have in memory now, if the budget is `budget_bytes`.
+    /// The current limit for the task's in-memory state, given the memory budget.
     pub fn bytes_max(&self, budget_bytes: usize) -> usize {
         let memory = &self.budget.lock().memory;
         memory.bytes_max(&self.job, self.bytes, budget_bytes)
     }
 
-    /// The same for its logs.
+    /// The current limit for the task's logs, given the disk budget.
     pub fn disk_bytes_max(&self, budget_bytes: usize) -> usize {
         let disk = &self.budget.lock().disk;
         disk.bytes_max(&self.job, self.disk_bytes, budget_bytes)
     }
 
-    /// The size that the task's cache may have now, if the memory budget is `budget_bytes`.
+    /// The current limit for the task's cache, given the memory budget.
     pub fn cache_bytes_max(&self, budget_bytes: usize) -> usize {
         let usages = self.budget.lock();
         #[cfg(test)]
         if let Some(bytes) = usages.cache_bytes_max {
             return bytes;
         }
-        // Without any cache, each change would be a run of its own.
+        // Always allow caches an eighth: without one, each change would be flushed as its own run.
         let available = (budget_bytes.saturating_sub(usages.memory.bytes)).max(budget_bytes / 8);
         let caches = usages.caches + usize::from(!self.has_cache());
         let unused = available.saturating_sub(usages.cache_bytes - self.cache_bytes);
@@ -258,11 +259,11 @@ impl Usage {
         }
     }
 
-    /// The limit of a task of `job` that has `bytes`.
+    /// The size limit for a task of `job` that currently uses `bytes`.
     fn bytes_max(&self, job: &str, bytes: usize, budget_bytes: usize) -> usize {
         let mut of_others = self.bytes - bytes;
         let mut available = budget_bytes;
-        // Far from the budget it does not matter which job is the largest.
+        // Search for the largest job only above half of the budget. Below that, it does not matter.
         let is_tight = self.bytes > budget_bytes / 2;
         let largest = is_tight.then(|| self.jobs.iter().max_by_key(|(_, job)| job.bytes));
         if let Some((_, largest)) = largest.flatten().filter(|(name, _)| *name != job) {

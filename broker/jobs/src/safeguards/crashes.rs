@@ -1,9 +1,9 @@
 //! Detects a job that crashes its broker again and again.
 //!
-//! Each task says at which offset it is working. Those that stay at one offset for a while are
-//! written to a file, which a clean shutdown removes. After a crash, the file names the jobs that
-//! were at work. A busy job is at work during any crash, so a crash counts as a repetition only if
-//! the job had not come further than at the crashes before.
+//! Each task reports the offset that it is processing. Tasks that stay at one offset for a while
+//! are recorded in a file, which a clean shutdown removes. After a crash, the file thus names the
+//! jobs that were active. A busy job is active during any crash, so a crash counts as a repetition
+//! only if the job had not advanced past its offsets at the earlier crashes.
 //!
 //! The file is not synced. It has to survive the process, not the machine.
 
@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 use streamgauge_process::logging;
 use tokio::sync::{Notify, watch};
 
-/// A job is paused after so many crashes in a row.
+/// A job is paused after this many consecutive crashes.
 const CRASHES_MAX: u32 = 3;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Offsets by the name of a task, such as `merge 0 of 17`.
+/// Offsets keyed by task name, such as `merge 0 of 17`.
 type Offsets = BTreeMap<String, i64>;
 
 /// The content of the file, by job.
@@ -30,15 +30,15 @@ type Jobs = BTreeMap<String, Job>;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Job {
-    /// The crashes in a row, before the start of the process that wrote the file.
+    /// The number of consecutive crashes before the process that wrote the file started.
     crashes: u32,
-    /// The highest offsets at these crashes.
+    /// The highest offset that each task had reached at those crashes.
     furthest: Offsets,
     working: Offsets,
 }
 
 impl Job {
-    /// Counts a crash. Returns false if the job had no part in it, and is not suspected.
+    /// Counts a crash. Returns false if the job was not active in it and is not already a suspect.
     fn count_crash(&mut self) -> bool {
         if self.working.is_empty() {
             return self.crashes >= CRASHES_MAX;
@@ -56,13 +56,13 @@ impl Job {
 
 #[derive(Debug, Default)]
 pub struct CrashDetector {
-    /// The jobs that were at work at the last crash.
+    /// The jobs that were active at the last crash, and earlier suspects.
     history: Mutex<Jobs>,
     activities: Mutex<Vec<Weak<Activity>>>,
     changed: Arc<Notify>,
 }
 
-/// Says where one task of a job is working.
+/// Records what one task of a job is currently processing.
 #[derive(Debug)]
 pub(crate) struct Activity {
     job: String,
@@ -97,7 +97,7 @@ impl Activity {
 }
 
 impl CrashDetector {
-    /// Reads what the process before has left in the file.
+    /// Loads the file that the previous process left, and counts its crash.
     pub fn open(file: &Path) -> CrashDetector {
         let read = fs::read(file).and_then(|text| Ok(serde_json::from_slice(&text)?));
         let mut history: Jobs = read.unwrap_or_else(|error| {
@@ -111,7 +111,7 @@ impl CrashDetector {
             history: Mutex::new(history),
             ..CrashDetector::default()
         };
-        // Before any job runs, so that this crash is counted once, whenever the next one comes.
+        // Save before any job runs, so that this crash is counted once even if another follows.
         if file.exists() {
             save(file, &lock(&detector.history));
         }
@@ -142,7 +142,8 @@ impl CrashDetector {
         self.changed.notify_one();
     }
 
-    /// Offsets are compared only within one `version_id`, because a reset takes them back.
+    /// Registers a task's activity. Offsets are compared only within one `version_id`, because a
+    /// reset rewinds them.
     pub(crate) fn activity(&self, job: &str, version_id: i64) -> Arc<Activity> {
         let activity = Arc::new(Activity {
             job: job.to_owned(),
@@ -158,8 +159,8 @@ impl CrashDetector {
         activity
     }
 
-    /// Keeps the file current until it is told to stop, then removes it. Do not run this on the
-    /// threads of jobs, which a job may occupy.
+    /// Keeps the file up to date until `stop` is set, then removes it. Do not run this on the jobs'
+    /// threads, which a job may block.
     pub async fn watch(self: Arc<Self>, file: PathBuf, mut stop: watch::Receiver<bool>) {
         let (mut saved, mut before) = (lock(&self.history).clone(), Vec::new());
         loop {
@@ -189,11 +190,11 @@ impl CrashDetector {
                 drop(tokio::task::spawn_blocking(move || save(&file, &jobs)).await);
             }
         }
-        // There is no file unless a job has worked for long.
+        // Ignore errors: the file exists only if a job has stayed at one offset for a while.
         drop(tokio::task::spawn_blocking(move || fs::remove_file(file)).await);
     }
 
-    /// The job, the task and the offset of all present work.
+    /// The job, task name and offset of each activity in progress.
     fn working(&self) -> Vec<(String, String, i64)> {
         let activities = lock(&self.activities);
         let working = activities.iter().filter_map(|activity| {
@@ -213,7 +214,8 @@ fn save(file: &Path, jobs: &Jobs) {
         .and_then(|text| fs::write(&new, text))
         .and_then(|()| fs::rename(&new, file))
     {
-        // The partitions report a full or failed disk. An outdated file would blame the wrong job.
+        // Remove the file, since a stale one would blame the wrong job. Log only at debug level,
+        // since the partitions already report a full or failed disk.
         logging::debug!(file = %file.display(), %error, "the activity of jobs cannot be saved");
         drop(fs::remove_file(file));
     }

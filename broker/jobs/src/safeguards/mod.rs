@@ -1,4 +1,4 @@
-//! What keeps jobs from taking their broker down.
+//! Safeguards that keep jobs from crashing their broker.
 
 pub mod budget;
 pub mod crashes;

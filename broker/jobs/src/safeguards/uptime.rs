@@ -1,19 +1,20 @@
-//! Tells an outage of the brokers from a stall of a job. Only the first leaves senders with queues.
+//! Distinguishes a broker outage from a job stall. Only an outage makes producers queue records.
 
 use std::sync::{Mutex, PoisonError};
 
-/// Senders ride out a shorter gap, such as an election.
+/// A shorter gap, such as a leader election, does not count as an outage.
 const OUTAGE_MS_MIN: i64 = 5_000;
-/// After an outage, senders get as long as it has lasted, up to this time.
+/// After an outage, alert rules wait for producers as long as it lasted, up to this limit.
 const RECOVERY_MS_MAX: i64 = 120_000;
 
-/// The first and the last instant of the present stretch in which this broker ran with a
+/// The start and the latest time of the current period in which this broker has run with a
 /// controller.
 #[derive(Debug, Default)]
 pub struct Uptime(Mutex<Option<(i64, i64)>>);
 
 impl Uptime {
-    /// The start of that stretch; `None` during an outage. Call this at least once a second.
+    /// Updates the current period, and returns its start, or `None` during an outage. Call this at
+    /// least once a second.
     pub(crate) fn since(&self, has_controller: bool, now_ms: i64) -> Option<i64> {
         let mut stretch = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stretch.take_if(|(_, last_ms)| now_ms - *last_ms > OUTAGE_MS_MIN);
@@ -23,7 +24,7 @@ impl Uptime {
     }
 }
 
-/// Decides for how long a job's rules wait for the senders' queues.
+/// Decides how long a job's alert rules wait after an outage for producers to drain their queues.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     /// When the job last ran outside an outage.
@@ -32,7 +33,7 @@ pub(crate) struct Recovery {
 }
 
 impl Recovery {
-    /// Takes the result of [`Uptime::since`].
+    /// True while the rules must still wait. `up_since_ms` is the result of [`Uptime::since`].
     pub fn goes_on(&mut self, up_since_ms: Option<i64>, now_ms: i64) -> bool {
         if let Some(since_ms) = up_since_ms {
             let ran_at_ms = self.ran_at_ms.replace(now_ms);

@@ -1,9 +1,11 @@
-//! Lets one job watch a topic for all that read the same event time from it.
+//! Lets one job watch a topic for new records on behalf of all jobs that read it with the same
+//! event time field.
 //!
-//! A windowed aggregation has no result until a record nears the end of a window. So only the
-//! *watcher* reads each record as it commits. The others sleep until it has seen their event time,
-//! or a block of records. They also read before each flush, so a watcher that stalls delays them by
-//! one flush interval at most. No result depends on any of this.
+//! A windowed aggregation has no result until a record nears the end of a window. So only one job,
+//! the *watcher*, reads each record as it commits. The others sleep until the watcher has read the
+//! event time that they wait for, or a block of records. They also read before each flush, so a
+//! stalled watcher delays them by one flush interval at most. This affects only latency, not
+//! results.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -11,27 +13,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-/// Sleeping jobs are woken after so many records, or so many for each partition if that is more.
+/// Sleeping jobs are woken after `BLOCK_RECORDS` records, or after `PARTITION_RECORDS` per
+/// partition if that is more.
 const BLOCK_RECORDS: i64 = 512;
 const PARTITION_RECORDS: i64 = 8;
 /// A watcher that has not reached the topic's end for this long is replaced.
 const LEASE_MS: u64 = 2_000;
 
-/// The topics of a broker's jobs, each with an event time.
+/// The topics that this broker's jobs watch, keyed by topic id and event time definition.
 #[derive(Default)]
 pub(super) struct Topics(BTreeMap<(Uuid, String), Weak<Mutex<Topic>>>);
 
 #[derive(Default)]
 struct Topic {
-    /// The number of the watcher, and when it was last at the topic's end.
+    /// The watcher's subscription number, and when it last reached the topic's end.
     watcher: Option<(u64, i64)>,
     /// The greatest event time that the watcher has read.
     newest_ms: Option<i64>,
-    /// By partition: the offset up to which the watcher has read, and when.
+    /// For each partition: the offset up to which the watcher has read, and the time of that read.
     read: BTreeMap<i32, (i64, i64)>,
-    /// The number of records since all jobs were woken.
+    /// The number of records that the watcher has read since it last woke all jobs.
     records: i64,
-    /// By the event time that wakes them, and their numbers.
+    /// The sleeping jobs, keyed by the event time that wakes them and their subscription number.
     sleeping: BTreeMap<(i64, u64), Arc<Notify>>,
 }
 
@@ -39,7 +42,7 @@ struct Topic {
 pub(crate) struct Arrivals {
     topic: Arc<Mutex<Topic>>,
     number: u64,
-    /// The job's key among the sleeping ones.
+    /// The event time that wakes this job; part of its key in `Topic::sleeping`.
     wake_at_ms: i64,
     pub woken: Arc<Notify>,
 }
@@ -47,11 +50,11 @@ pub(crate) struct Arrivals {
 /// The way in which a job learns of new records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It reads them as they commit, for all jobs.
+    /// The job reads records as they commit, and wakes the other jobs.
     Watches,
-    /// It waits for [`Arrivals::woken`].
+    /// The job waits for [`Arrivals::woken`].
     Sleeps,
-    /// It reads them as they commit, because its event time has come.
+    /// The job reads records as they commit, because one of its windows is about to close.
     Closes,
 }
 
@@ -71,8 +74,8 @@ impl Topics {
 }
 
 impl Arrivals {
-    /// Call this at the topic's end. The job has read event times up to `newest_ms`, and must read
-    /// at once from `wake_at_ms` on.
+    /// Returns the role of a job that has reached the topic's end. The job has read event times up
+    /// to `newest_ms`, and must read without delay from event time `wake_at_ms` on.
     pub fn role(&mut self, newest_ms: i64, wake_at_ms: i64, now_ms: i64) -> Role {
         let before = (
             std::mem::replace(&mut self.wake_at_ms, wake_at_ms),
@@ -80,7 +83,8 @@ impl Arrivals {
         );
         let mut topic = self.lock();
         topic.sleeping.remove(&before);
-        // A watcher that has missed an event time may be unable to read these records.
+        // Also replace a watcher that is behind this job's event time: it may be unable to decode
+        // these records.
         let is_watched = topic.newest_ms >= Some(newest_ms)
             && topic.watcher.is_some_and(|(number, at_ms)| {
                 number != self.number && now_ms.abs_diff(at_ms) < LEASE_MS
@@ -132,7 +136,8 @@ impl Arrivals {
         now_ms
     }
 
-    /// Call this while the job cannot read records as they commit. Another one then watches.
+    /// Gives up the job's role while it cannot read records as they commit. If it was the watcher,
+    /// wakes the other jobs so that one of them takes over.
     pub fn resign(&self) {
         let mut topic = self.lock();
         topic.sleeping.remove(&(self.wake_at_ms, self.number));

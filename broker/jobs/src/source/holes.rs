@@ -17,7 +17,7 @@ pub enum Hole {
     Padding,
 }
 
-/// The holes from `offset` to the end of the chunk, in order. This may wait for working memory.
+/// Returns the holes from `offset` to the chunk's end, in order. May wait for working memory.
 pub async fn holes(chunk: &Chunk, offset: i64) -> Vec<(Range<i64>, Hole)> {
     let mut found = Holes {
         list: Vec::new(),
@@ -25,7 +25,7 @@ pub async fn holes(chunk: &Chunk, offset: i64) -> Vec<(Range<i64>, Hole)> {
     };
     for slice in &chunk.slices {
         for batch in BatchIter::new(slice.clone()) {
-            // The reader of the records reports a damaged batch.
+            // Stop at a corrupt batch. The code that reads the records reports the error.
             let Ok((header, batch)) = batch else {
                 return found.list;
             };
@@ -65,7 +65,7 @@ impl Holes {
         self.next_offset = header.next_offset();
     }
 
-    /// Adds the offsets up to `to_offset`.
+    /// Marks the offsets from `next_offset` up to `to_offset` as a hole, if there are any.
     fn add(&mut self, to_offset: i64, hole: Hole) {
         if to_offset <= self.next_offset {
             return;

@@ -26,16 +26,17 @@ use super::holes::{Hole, holes};
 use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::{Chunk, JobLog};
 
-/// A job that reads a changelog's history gets this much longer than `delete.retention.ms`.
-/// Otherwise no reset could end the warning if that setting is very short.
+/// Extra time, beyond `delete.retention.ms`, that a job gets to read a changelog's history. Without
+/// it, no reset could clear the warning if that setting is very short.
 const HISTORY_GRACE_MS: i64 = 60_000;
-/// The time at which the job was current is stored when it stops, and this many times per
-/// `delete.retention.ms`, within these bounds. A crash seems longer by at most that interval.
+/// How many times per `delete.retention.ms` a job stores the time at which it was last caught up,
+/// with the interval clamped to the bounds below. It also stores that time when it stops. After a
+/// crash, the downtime is overestimated by at most one interval.
 const STORES_PER_RETENTION: i64 = 8;
 const STORE_INTERVAL_MS_MIN: i64 = 1_000;
 const STORE_INTERVAL_MS_MAX: i64 = 60_000;
 
-/// Offsets whose records are gone, in order.
+/// The offset ranges whose records were removed, in order, each with the cause.
 pub type Lost = Vec<(Range<i64>, Cause)>;
 
 /// The ways in which a topic can lose records before its log's end.
@@ -44,7 +45,7 @@ pub struct Exposure {
     topic_id: Uuid,
     /// `delete.retention.ms`, if the topic is compacted.
     tombstones_ms: Option<i64>,
-    /// True also after a promotion.
+    /// True if the topic is a mirror, or was one before its promotion.
     is_mirror: bool,
     was_restored: bool,
 }
@@ -59,7 +60,8 @@ impl Exposure {
         }
     }
 
-    /// A chunk's losses to compaction, a link or a restore, whether or not a job needs them.
+    /// Returns the offsets in a chunk that were lost to compaction, a link or a restore, whether or
+    /// not a job needs them.
     pub async fn lost(
         self,
         cluster: &dyn JobCluster,
@@ -74,7 +76,7 @@ impl Exposure {
         };
         let (holes, mut gaps) = (holes(chunk, offset).await, Vec::new());
         if self.is_mirror && !holes.is_empty() {
-            // A link stores its gap in the metadata before it appends the padding.
+            // Refresh the metadata: a link records a gap there before it appends the padding.
             cluster.catch_up().await;
             gaps = cluster.mirror_gaps(self.topic_id, partition);
         }
@@ -94,13 +96,13 @@ impl Exposure {
     }
 }
 
-/// Watches the sources of one combiner.
+/// Detects missed records in the source partitions of one combiner.
 pub struct Losses {
     cluster: Arc<dyn JobCluster>,
     settings: watch::Receiver<u64>,
     inputs: Vec<Input>,
     history_to: Bounds,
-    /// By source partition, for compacted changelogs.
+    /// For each source partition of a compacted changelog, when the job was last caught up.
     currency: BTreeMap<i32, Currency>,
 }
 
@@ -111,18 +113,19 @@ struct Input {
     exposure: Exposure,
 }
 
-/// When a partition last had no record that the job has not read now.
+/// Tracks the latest time at which a partition held only records that the job has since read.
 #[derive(Default)]
 struct Currency {
     at_ms: Option<i64>,
     stored_ms: Option<i64>,
-    /// An end of the partition that the job has yet to reach, and when it was the end.
+    /// An end offset that the job has yet to reach, and the time at which it was sampled.
     awaited: Option<(i64, i64)>,
 }
 
 impl Currency {
-    /// How long ago the first tombstone that the job has not read may have expired. Checkpoints of
-    /// earlier releases have no time, which is no evidence of a loss: the first read counts.
+    /// Returns how long ago the first unread tombstone may have expired. Checkpoints of earlier
+    /// releases store no time. That is no evidence of a loss, so the time of the first read is
+    /// used.
     fn overdue_ms(&mut self, retention_ms: i64, now_ms: i64) -> i64 {
         let at_ms = *self.at_ms.get_or_insert(now_ms);
         now_ms.saturating_sub(at_ms).saturating_sub(retention_ms)
@@ -130,8 +133,8 @@ impl Currency {
 }
 
 impl Losses {
-    /// `current_at_ms` has, by source partition, the times that merge has stored, and the present
-    /// one for a partition that the job begins to read.
+    /// `current_at_ms` gives, for each source partition, when the job was last caught up: the times
+    /// that merge has stored, or the current time for a partition that the job starts to read.
     pub fn new(
         cluster: &Arc<dyn JobCluster>,
         plan: &Plan,
@@ -159,11 +162,12 @@ impl Losses {
         }
     }
 
-    /// The missed offsets if the partition starts at `offsets.end`, and the job is at their start.
+    /// Returns the missed offsets when the job's position is `offsets.start`, but the partition's
+    /// start offset has moved to `offsets.end`.
     pub fn deleted(&self, source: i32, offsets: Range<i64>) -> Lost {
         let (input, partition) = split_source(source);
         let input = self.inputs.get(input);
-        // A new mirror deletes the offsets before the first one that it is to copy.
+        // Ignore offsets before a mirror's first copied offset: a new mirror deletes those.
         let first = input.and_then(|it| self.cluster.mirror_start(it.exposure.topic_id, partition));
         let missed = offsets.start.max(first.unwrap_or(0))..offsets.end;
         Vec::from_iter((!missed.is_empty()).then_some((missed, Cause::Deleted)))
@@ -201,7 +205,8 @@ impl Losses {
         lost
     }
 
-    /// Notes when the job is current in its compacted changelogs, and has merge store that.
+    /// Records when the job was last caught up on each compacted changelog, and periodically passes
+    /// that time to the combiner for merge to store.
     pub fn follow(
         &mut self,
         combiner: &mut Combiner,
@@ -233,7 +238,7 @@ impl Losses {
         }
     }
 
-    /// Has the next [`Losses::follow`] store the times even if they are not due.
+    /// Makes the next [`Losses::follow`] store the catch-up times even if they are not due.
     pub fn store_next(&mut self) {
         for currency in self.currency.values_mut() {
             currency.stored_ms = None;
@@ -251,8 +256,8 @@ impl Losses {
     }
 }
 
-/// True if a later record of a key makes up for an earlier one. With `key: group`, it does not: the
-/// records are the results of different windows.
+/// True if a later record of `topic` supersedes an earlier one with the same key. This does not
+/// hold with `key: group`, where such records are the results of different windows.
 fn is_changelog(cluster: &dyn JobCluster, plan: &Plan, topic: &str) -> bool {
     let find = |topic: &str| {
         let derived = cluster.derived_topic(topic);

@@ -1,9 +1,9 @@
-//! Tracks up to which time the mirrors among a job's sources are complete, so that the job does not
-//! take a link that lags for a quiet stream.
+//! Tracks the time up to which each mirror among a job's sources is complete, so that the job does
+//! not mistake a lagging link for an idle stream.
 //!
-//! A record is looked up in a mirrored table only once the table is complete up to its arrival. It
-//! waits for that in its topic, where it takes no memory. That includes the wait for an open
-//! transaction on the table's source, which is no lag of the link.
+//! A record is looked up in a mirrored table only once the table is complete up to the record's
+//! arrival time. Until then, the record stays unread in its topic and takes no memory. It also
+//! waits for open transactions on the table's source, which do not count as lag of the link.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::JobLog;
 
 const POLL_INTERVAL_MS: u64 = 250;
-/// A mirror that is further behind ends its partition's idleness. The jobs that read this one's
-/// results then stop going by the clock, too.
+/// If a mirror lags by more than this, its partition is no longer idle. Downstream jobs then also
+/// stop advancing by the wall clock.
 const LAG_MAX: Duration = Duration::from_secs(5);
-/// At one for each [`LAG_MAX`], enough for a transaction of over an hour.
+/// Limit on `stream_ends`. At one entry per [`LAG_MAX`], it covers a transaction of over an hour.
 const STREAM_ENDS_MAX: usize = 1_024;
 
-/// A source partition with its [`JobLog::source_ends`].
+/// A pending request for a source partition's [`JobLog::source_ends`].
 type Poll = BoxFuture<'static, (i32, Option<(SourceEnd, i64)>)>;
 
 pub struct Mirrors {
@@ -35,10 +35,10 @@ pub struct Mirrors {
     partitions: BTreeMap<i32, Mirrored>,
     polls: FuturesUnordered<Poll>,
     started_at: Instant,
-    /// The partitions that are no tables; empty unless a table is a mirror.
+    /// The source partitions that are not tables; empty unless a table is a mirror.
     streams: BTreeMap<i32, Stream>,
-    /// Past ends of `streams`, the oldest first. Each is readable once the tables are complete up
-    /// to its time.
+    /// Past end offsets of `streams`, oldest first. The job may read up to an entry's offsets once
+    /// the mirrored tables are complete up to the entry's time.
     stream_ends: VecDeque<(Instant, Vec<i64>)>,
 }
 
@@ -50,12 +50,12 @@ struct Stream {
 struct Mirrored {
     topic: String,
     is_table: bool,
-    /// `None` after a promotion.
+    /// The name of the mirror's link; `None` after a promotion.
     link: Option<String>,
     log: Arc<dyn JobLog>,
-    /// Up to the source's high watermark.
+    /// Tracks when the mirror last had all records up to the source's high watermark.
     complete: Reached,
-    /// Up to its last stable offset, which is all that the link can copy.
+    /// Likewise for the source's last stable offset, which is as far as the link can copy.
     stable: Reached,
 }
 
@@ -104,7 +104,7 @@ impl Mirrors {
         mirrors
     }
 
-    /// All partitions are polled at the same ticks.
+    /// Schedules a poll of the partition for the next tick. All partitions share the same ticks.
     fn poll(&self, source: i32) {
         let Some(log) = self.partitions.get(&source).map(|it| Arc::clone(&it.log)) else {
             return;
@@ -138,7 +138,8 @@ impl Mirrors {
         std::future::pending().await
     }
 
-    /// Call this before looking for unread records. Returns why the job waits, if a mirror lags.
+    /// Passes the time up to which each mirror is complete to the combiner. Call this before
+    /// looking for unread records. If a mirror lags, returns the reason why the job waits.
     pub fn update(&mut self, combiner: &mut Combiner, now_ms: i64) -> Option<String> {
         let mut lagging = None;
         for (source, mirrored) in &mut self.partitions {
@@ -152,7 +153,8 @@ impl Mirrors {
             let time_ms = age.map(|age| now_ms.saturating_sub(age.as_millis() as i64));
             combiner.set_complete_at(*source, time_ms.unwrap_or(i64::MIN));
             if age.unwrap_or_else(|| self.started_at.elapsed()) > LAG_MAX {
-                // The source's producers may have been cut off too, and need time to retry.
+                // Keep the partition active: the source's producers may have been disconnected too,
+                // and need time to retry.
                 drop(combiner.expect_records(*source, now_ms));
             }
             if stable_age.unwrap_or_else(|| self.started_at.elapsed()) > LAG_MAX {
@@ -178,13 +180,13 @@ impl Mirrors {
         self.oldest(|mirrored| mirrored.complete.at())
     }
 
-    /// The same, but for the records that open transactions on the source hold back.
+    /// Like `age`, but ignores the records that open transactions on the source hold back.
     pub fn stable_age(&self) -> Option<Duration> {
         self.oldest(|mirrored| mirrored.stable.at())
     }
 
-    /// For how long the streams have waited for an open transaction on the source of a table, and
-    /// the same in words. `None` for a short wait, and for a table whose link lags.
+    /// How long the streams have waited for an open transaction on a table's source, with a status
+    /// message. `None` if the wait is short, or if the table's link lags.
     pub fn table_wait(&self) -> Option<(Duration, String)> {
         let age = |reached: &Reached| reached.at().unwrap_or(self.started_at).elapsed();
         let tables = self.partitions.values();
@@ -225,14 +227,16 @@ impl Mirrors {
             }
         }
         self.note_stream_ends();
-        // A read can go past `readable_to`. The tables then hold back the watermark.
+        // A read can overshoot `readable_to`. In that case, keep the tables holding back the
+        // watermark.
         let mut streams = self.streams.iter();
         if streams.all(|(source, it)| combiner.next_offset(*source) <= Some(it.readable_to)) {
             combiner.release_tables();
         }
     }
 
-    /// A long wait adds further ends, so that a commit admits the records that came before it.
+    /// Samples the streams' end offsets. A long wait adds further samples, so that a transaction's
+    /// commit releases the stream records that arrived before it.
     fn note_stream_ends(&mut self) {
         let newest = self.stream_ends.back();
         if newest.is_none_or(|(at, _)| at.elapsed() > LAG_MAX)

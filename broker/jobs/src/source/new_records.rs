@@ -1,5 +1,5 @@
-//! Finds the least event time among the records that have arrived since a job was declared. An
-//! incident from that time on may stem from them, so it is not history to an alert rule.
+//! Finds the earliest event time among the records that have arrived since a job was declared. An
+//! incident from that time on may be caused by them, so an alert rule does not treat it as history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::JobLog;
 
 const READ_BYTES_MAX: usize = 1 << 20;
-/// So many partitions are read at once.
+/// The maximum number of partitions that are read concurrently.
 const READS_MAX: usize = 16;
 
-/// Follows the topics at the beginning of a chain of jobs.
+/// Reads the new records of the topics at the start of a chain of jobs.
 pub struct NewRecords {
     partitions: Vec<Partition>,
 }
@@ -37,9 +37,9 @@ struct Partition {
 }
 
 impl NewRecords {
-    /// `ends` are those of the sources when the last job of the chain, `topic`, was declared.
-    /// All records of a partition without a known end are new. `None` if a partition cannot be
-    /// opened, or a job does not compile.
+    /// Opens the source partitions of the chain of jobs that ends in `topic`. `ends` has their end
+    /// offsets when `topic` was declared; in a partition without one, all records are new. Returns
+    /// `None` if a partition cannot be opened, or a job does not compile.
     pub fn open(cluster: &dyn JobCluster, topic: &str, ends: &Offsets) -> Option<NewRecords> {
         let find = |name: &str| match cluster.derived_topic(name) {
             Some(topic) => SourceTopic::Derived(topic.versions.front().declaration.clone()),
@@ -88,7 +88,8 @@ impl NewRecords {
         (self.partitions.iter()).fold(0, |sum, it| sum.wrapping_add(it.next_offset))
     }
 
-    /// Reads on to the present ends. If it fails or is cancelled, the next call continues.
+    /// Reads each partition up to its current end. After a failure or cancellation, the next call
+    /// resumes.
     pub async fn read(&mut self, registry: &dyn SchemaRegistry) -> Result<(), String> {
         let reads = Vec::from_iter(self.partitions.iter_mut().map(|it| it.read(registry)));
         let outcomes: Vec<_> = stream::iter(reads)
@@ -105,7 +106,8 @@ impl Partition {
         log.catch_up().await?;
         let end = log.stable_offset();
         if self.next_offset < log.start_offset() {
-            // The job may have read the deleted records, and any time may have been among them.
+            // Assume the earliest time: the job may have read the deleted records, whose event
+            // times are unknown.
             (self.next_offset, self.least_ms) = (log.start_offset(), Some(i64::MIN));
         }
         while self.next_offset < end {

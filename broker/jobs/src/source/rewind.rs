@@ -8,8 +8,8 @@
 //! - The last record before the offset was appended in a later epoch than that of the state. This
 //!   still holds once new records have passed the offset.
 //!
-//! A follower and a deposed leader may show the first two as well. So only a leader is believed,
-//! and only if it remains the leader.
+//! A follower or a deposed leader may also show the first two signs. So they count only if the
+//! leader reports them and then remains the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,27 +25,27 @@ use crate::partitions::partition_request::Positions;
 use crate::partitions::reader::PartitionReader;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A deposed leader steps down within far fewer polls. They are counted instead of timed, because
-/// a frozen process notices nothing.
+/// How many polls a leader must survive to be trusted; a deposed one steps down much sooner. Polls
+/// are counted rather than timed, because time also passes while a process is frozen.
 const CONFIRMATION_POLLS: usize = 100;
 /// After this many failed attempts, the job restarts and waits for a leader.
 const ATTEMPTS_MAX: usize = 50;
-/// Combine may read the records of a new leader before it learns of the election, so in a cluster
-/// the state may lag by a few epochs. `recover` skips 1,000.
+/// How many leader epochs the state may lag in a cluster, where combine can read a new leader's
+/// records before it learns of the election. `recover` skips 1,000 epochs.
 const EPOCH_LAG_MAX: i32 = 100;
 
 /// How far a job's state has got in a source partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Progress {
     offset: i64,
-    /// -1 if the state has no offset range of the partition.
+    /// The latest leader epoch that was read; -1 if the state has no offset range of the partition.
     leader_epoch: i32,
-    /// False at the start offset: the records before it are not in the state.
+    /// False if `offset` is the job's start offset, so that the state contains no records.
     has_records: bool,
 }
 
 impl Progress {
-    /// `offset_ranges` are those that the internal partitions have of the source partition.
+    /// `offset_ranges` are the source partition's ranges as recorded in the internal partitions.
     pub(crate) fn new(
         start_offset: i64,
         offset_ranges: impl Iterator<Item = SourceRange>,
@@ -64,7 +64,7 @@ impl Progress {
         }
     }
 
-    /// Says how a log with these positions is older than the state, if it is.
+    /// If a log with these positions is older than the job's state, returns a description of how.
     fn excess_over(&self, log: Positions) -> Option<String> {
         // A replica that has started on a full disk serves reads without an epoch.
         if log.leader_epoch < 0 {
@@ -101,15 +101,15 @@ pub(crate) struct SourcePartition<'a> {
 }
 
 impl SourcePartition<'_> {
-    /// Returns the cause of the job's failure if the partition was rewound. `is_job_start` is
-    /// false if the state may be that of a combiner which an election has just ended.
+    /// Returns the job's failure reason if the partition was rewound. `is_job_start` is false if
+    /// the state may come from a combiner that was just stopped by a leader election.
     pub(crate) async fn find_rewind(
         self,
         cluster: &dyn JobCluster,
         is_job_start: bool,
     ) -> Result<Option<String>, JobError> {
-        // A link copies the missing records to the same offsets, and a job at `latest` begins at
-        // the end of the link's source.
+        // Skip mirrors: the link copies missing records to the same offsets, and a job at `latest`
+        // starts at the end of the link's source.
         if cluster.mirror_link(self.topic).is_some() {
             return Ok(None);
         }
@@ -183,11 +183,11 @@ impl Check<'_> {
         }))
     }
 
-    /// Fails unless the leader of this epoch keeps leading.
+    /// Fails if the leader epoch changes within `CONFIRMATION_POLLS` polls.
     async fn confirm_leader(&self, leader_epoch: i32) -> Result<(), LogError> {
         for _ in 0..CONFIRMATION_POLLS {
             tokio::time::sleep(POLL_INTERVAL).await;
-            // The shard itself answers this. One that hangs would not step down.
+            // Check that the shard thread responds, since a hung shard would not step down.
             self.log.last_sequence(-1).await?;
             if self.leader.positions().await?.leader_epoch != leader_epoch {
                 return Err(LogError::NotLeader);
@@ -196,8 +196,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// The epoch of the record before the state's offset. `None` if it is deleted or unreadable,
-    /// which must not stop a job that has no need of it.
+    /// The leader epoch of the record before the state's offset. `None` if that record is deleted
+    /// or unreadable, which must not stop the job, since it no longer needs the record.
     async fn epoch_of_last_record(&self) -> Result<Option<i32>, LogError> {
         let offset = self.progress.offset;
         let chunk = match self.log.read(offset.saturating_sub(1), 1).await {

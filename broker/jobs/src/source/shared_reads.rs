@@ -1,11 +1,12 @@
 //! Lets the jobs of a broker read and decode each chunk of a source topic once.
 //!
 //! The first job that needs a chunk decodes the fields that any of the topic's jobs reads. The
-//! chunk is kept until the others have passed it, within bounds of memory and time. No job waits
-//! for another, except for the very read that it would do itself, and for a moment before it begins
-//! a backlog. A job that is too far behind finds nothing here, and reads for itself.
+//! chunk is cached until the others have passed it, within limits on memory and age. A job waits
+//! for another only for a read that it would otherwise do itself, and briefly before it starts on a
+//! backlog. A job that is too far behind misses the cache and does its own read.
 //!
-//! Only committed and decided records are read, so a kept chunk cannot become wrong.
+//! Only committed records outside open transactions are read, so a cached chunk never becomes
+//! stale.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,36 +22,36 @@ use uuid::Uuid;
 use super::arrivals::{Arrivals, Topics};
 use crate::partitions::log::{Chunk, JobLog, LogError};
 
-/// The most to read at once. Combining a chunk of this size takes about a millisecond, which is
-/// much more than the switches to the thread that reads a backlog.
+/// The maximum size of one read. Combining a chunk of this size takes about a millisecond, which
+/// far outweighs the context switches to the thread that reads a backlog.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// A busy stream is read once in this time. Waking a job for each small batch would cost more than
-/// the records do.
+/// A busy stream is read once per this interval. Waking a job for each small batch would cost more
+/// than processing its records.
 const READ_INTERVAL_MS: i64 = 10;
 /// See [`SharedReader::linger`].
 const LINGER_TIME: Duration = Duration::from_secs(2);
-/// Bounds the kept chunks of all topics. About half of their bytes are mapped parts of logs.
+/// The maximum size of all topics' cached chunks. About half of it is memory-mapped log data.
 const KEPT_BYTES_MAX: usize = 128 << 20;
-/// A kept chunk also keeps its file on the disk, after retention has deleted it.
+/// The maximum age of a cached chunk, which keeps its file on disk even after retention deletes it.
 const KEPT_MS_MAX: u64 = 10_000;
 /// See [`SharedReader::await_company`].
 const BACKLOG_RECORDS_MIN: i64 = 100_000;
 const COMPANY_INTERVAL: Duration = Duration::from_millis(100);
 const COMPANY_INTERVALS_MAX: usize = 10;
-/// So many consecutive chunks of a trickle are read again as one, for the jobs that were asleep.
+/// This many consecutive small chunks are read again as one chunk, for jobs that were asleep.
 const MERGED_CHUNKS_MIN: usize = 4;
 const TRICKLE_BYTES_MAX: usize = 16 << 10;
 const ENTRY_BYTES: usize = 512;
 
-/// A job reads ahead on at most so many threads, and has two splits under way for each.
+/// The maximum number of read-ahead threads per job. Each has two splits in flight.
 const THREADS_MAX: usize = 16;
-/// The most chunks in a pre-aggregate. The more it has, the fewer rows it sends.
+/// The maximum number of chunks in one pre-aggregate. More chunks mean fewer rows to send.
 const PRE_AGGREGATE_CHUNKS_MAX: usize = 16;
 
-/// The readers of a job.
+/// A job's readers, one per input.
 pub struct Readers {
     shared: SharedReads,
-    /// By input; `None` for an input whose records the job decodes itself.
+    /// Indexed by input; `None` for an input whose records the job decodes itself.
     inputs: Vec<Option<SharedReader>>,
     chunk_bytes: usize,
 }
@@ -108,7 +109,8 @@ impl Readers {
     }
 }
 
-/// Exists while a job reads a backlog. Such jobs share the threads, and the memory to read ahead.
+/// A guard that a job holds while it reads a backlog. Such jobs share the read-ahead threads and
+/// memory.
 pub(crate) struct Backlog(SharedReads);
 
 /// How far a job may read ahead.
@@ -119,7 +121,7 @@ pub(crate) struct Share {
 }
 
 impl Backlog {
-    /// `chunk_bytes` is the memory of a decoded chunk.
+    /// Returns this job's read-ahead allowance. `chunk_bytes` is the size of a decoded chunk.
     pub fn share(&self, chunk_bytes: usize) -> Share {
         let kept = self.0.lock();
         let (Sizes { threads, .. }, jobs) = (kept.sizes, kept.backlogs.max(1));
@@ -142,8 +144,8 @@ impl Drop for Backlog {
     }
 }
 
-/// Waits for a commit, and for the end of the interval in which the job has read last. The
-/// intervals are the same for all jobs, so that they read the same chunks.
+/// Waits for the end of the read interval that contains `read_at_ms`, and then for a commit. The
+/// intervals are aligned across jobs, so that they read the same chunks.
 pub async fn more_records(committed: &Notify, read_at_ms: i64, now_ms: i64) {
     if read_at_ms.div_euclid(READ_INTERVAL_MS) == now_ms.div_euclid(READ_INTERVAL_MS) {
         let left_ms = READ_INTERVAL_MS - now_ms.rem_euclid(READ_INTERVAL_MS);
@@ -152,7 +154,7 @@ pub async fn more_records(committed: &Notify, read_at_ms: i64, now_ms: i64) {
     committed.notified().await;
 }
 
-/// See the file's head. Clones share the chunks.
+/// The broker's cache of read and decoded chunks. Clones share the same cache.
 #[derive(Clone)]
 pub struct SharedReads(Arc<Mutex<Kept>>);
 
@@ -169,28 +171,28 @@ struct Kept {
     /// The number of [`Backlog`]s.
     backlogs: usize,
     bytes_max: usize,
-    /// Gives out the numbers of sources, readers and entries.
+    /// The last id that was assigned to a source, reader or entry.
     last_number: u64,
     sources: BTreeMap<u64, Source>,
     /// The next offset of each reader in each partition, with the reader's number.
     positions: BTreeSet<(Place, u64)>,
     watched: Topics,
     entries: BTreeMap<Place, Entry>,
-    /// The entries by their numbers, so the oldest first, each with its time.
+    /// Each entry's key and creation time, ordered by entry number and thus oldest first.
     ages: BTreeMap<u64, (Place, i64)>,
     bytes: usize,
 }
 
-/// The number of a source, a partition, and the offset from which a chunk was read.
+/// A cache key: the source's number, the partition, and the offset at which the chunk was read.
 type Place = (u64, i32, i64);
 
-/// A topic, as the jobs see it that declare the same format.
+/// A topic as read by all the jobs that declare the same format for it.
 struct Source {
     topic_id: Uuid,
     format: Format,
-    /// For each reader: what it reads, and its next offset in each partition.
+    /// For each reader: the fields that it needs, and its next offset in each partition.
     readers: BTreeMap<u64, (Wanted, BTreeMap<i32, i64>)>,
-    /// The readers that linger, each with the topic of its job.
+    /// The readers kept alive by `SharedReader::linger`, each with its job's derived topic.
     lingering: BTreeMap<u64, String>,
     wanted: Arc<Wanted>,
 }
@@ -200,19 +202,19 @@ struct Entry {
     number: u64,
     wanted: Arc<Wanted>,
     cells: Arc<Cells>,
-    /// One more than the first offset, until the chunk is read.
+    /// The offset after the chunk. Until the chunk is read, this is its first offset plus one.
     end_offset: i64,
     bytes: usize,
 }
 
-/// Each is set by the first job that needs it.
+/// An entry's raw chunk and decoded columns. The first job that needs either one fills it in.
 #[derive(Default)]
 struct Cells {
     chunk: OnceCell<Result<Chunk, LogError>>,
     columns: OnceCell<Arc<Columns>>,
 }
 
-/// The decoded beginning of a chunk, and the places of one job's fields in it.
+/// The decoded prefix of a chunk, and the column indexes of one job's fields in it.
 pub struct JobColumns {
     pub columns: Arc<Columns>,
     pub places: Vec<usize>,
@@ -237,7 +239,8 @@ impl SharedReads {
         })))
     }
 
-    /// For simulations: a few records are a backlog, and it is read ahead on any machine.
+    /// For simulations: uses tiny chunks, so that a few records count as a backlog, and reads ahead
+    /// regardless of the number of CPUs.
     pub fn in_small_chunks() -> SharedReads {
         let shared = SharedReads::default();
         shared.lock().sizes = Sizes {
@@ -254,17 +257,18 @@ impl SharedReads {
         kept.watched.subscribe(topic_id, event_time, number)
     }
 
-    /// Keeps fewer chunks on a broker with little memory.
+    /// Lowers the cache's size limit to `bytes`, for a broker with little memory.
     pub(crate) fn limit_to(&self, bytes: usize) {
         self.lock().bytes_max = bytes.min(KEPT_BYTES_MAX);
     }
 
-    /// The reader of a job's first input; `None` if the job needs whole records of it.
+    /// Registers a reader for a job's first input; `None` if the job needs that input's whole
+    /// records.
     pub fn join(&self, topic_id: Uuid, plan: &Arc<Plan>) -> Option<SharedReader> {
         self.join_input(0, topic_id, plan)
     }
 
-    /// The readers of a job whose inputs are these topics.
+    /// Registers a job's readers. `topics` has the topic id of each input.
     pub(crate) fn join_all(&self, topics: impl Iterator<Item = Uuid>, plan: &Arc<Plan>) -> Readers {
         let (inputs, chunk_bytes) = (topics.enumerate(), self.lock().sizes.chunk_bytes);
         Readers {
@@ -325,14 +329,14 @@ impl SharedReads {
     }
 }
 
-/// The part of one job in [`SharedReads`].
+/// One job's handle to [`SharedReads`].
 pub struct SharedReader {
     member: Arc<Member>,
     /// True until the job has read for the first time.
     is_new: bool,
 }
 
-/// The part of a [`SharedReader`] that all tasks of its job use.
+/// The state of a [`SharedReader`] that all tasks of its job share.
 struct Member {
     shared: SharedReads,
     source: u64,
@@ -340,7 +344,7 @@ struct Member {
     plan: Arc<Plan>,
     format: Format,
     wanted: Wanted,
-    /// The decoders that no task uses now. They keep the layouts that they have learned.
+    /// A pool of idle decoders, which are reused because they cache record layouts.
     decoders: Mutex<Vec<ColumnDecoder>>,
 }
 
@@ -350,7 +354,7 @@ pub(crate) struct ChunkReader {
     chunk_bytes: usize,
 }
 
-/// The outcome of the first step.
+/// A chunk that `ChunkReader::open` has read, but that is not decoded yet.
 pub(crate) struct Undecoded {
     chunk: Chunk,
     entry: Option<(Entry, Vec<usize>)>,
@@ -396,7 +400,7 @@ impl Member {
         now_ms: i64,
     ) -> Result<Undecoded, LogError> {
         let found = match offset < log.start_offset() {
-            // Deleted records must not come back.
+            // Bypass the cache, which may still hold records that the log has deleted.
             true => None,
             false => self
                 .shared
@@ -414,7 +418,8 @@ impl Member {
             Ok(chunk) if chunk.next_offset > offset => {
                 let bytes = chunk.slices.iter().map(|slice| slice.len()).sum();
                 kept.weigh(entry.number, chunk.next_offset, bytes);
-                // The last records may wait for a lookup, and are then read again.
+                // With broadcast joins, keep the old position: the last records may wait for a
+                // lookup, and are then read again.
                 if !self.plan.has_broadcast_joins() {
                     kept.note_position(self, partition, chunk.next_offset);
                 }
@@ -470,8 +475,9 @@ impl SharedReader {
         Ok(member.decode(read.await?).await)
     }
 
-    /// Waits while more jobs join. Jobs that are applied together start one after the other, and
-    /// each would otherwise decode again what the earlier ones have read by then.
+    /// Waits briefly while further jobs join this source. Jobs that are applied together start one
+    /// after the other, and each would otherwise decode again what the earlier ones have already
+    /// read.
     async fn await_company(&self) {
         let (shared, source) = (&self.member.shared, self.member.source);
         let readers = || {
@@ -490,8 +496,8 @@ impl SharedReader {
         }
     }
 
-    /// Ends the reader a little later, unless its job joins again. So the others go on decoding for
-    /// a job whose leader is another broker, between two of its requests.
+    /// Keeps the reader registered for `LINGER_TIME`, or until its job joins again. Other jobs then
+    /// keep decoding its fields between two requests of a job that another broker leads.
     pub fn linger(self) {
         let member = &*self.member;
         member.decoders().clear();
@@ -506,7 +512,7 @@ impl SharedReader {
         });
     }
 
-    /// Call this now and then, so that old chunks also go while nobody reads.
+    /// Evicts expired chunks. Call this periodically, so that they also expire while no job reads.
     pub fn expire(&self, now_ms: i64) {
         self.member.shared.lock().keep_bounds(now_ms);
     }
@@ -548,7 +554,8 @@ impl Kept {
         self.last_number
     }
 
-    /// Finds or adds an entry that has the offset and the reader's fields, with their places.
+    /// Finds or adds a cache entry that covers `offset` and the reader's fields. Also returns the
+    /// column indexes of those fields.
     fn entry_for(
         &mut self,
         reader: &Member,
@@ -585,7 +592,8 @@ impl Kept {
         Some((entry, places))
     }
 
-    /// Drops a run of small chunks from this place on. Each costs a reader more than its records.
+    /// Evicts a series of small chunks starting at `place`, so that they are read again as one. The
+    /// overhead of each would exceed the cost of its records.
     fn forget_trickle(&mut self, place @ (source, partition, _): Place) {
         let bytes_max = TRICKLE_BYTES_MAX.min(self.sizes.chunk_bytes / MERGED_CHUNKS_MIN);
         let later = self.entries.range(place..=(source, partition, i64::MAX));
@@ -597,7 +605,7 @@ impl Kept {
         }
     }
 
-    /// Notes the size of an entry, which grows when it is decoded.
+    /// Updates an entry's end offset and size. The size grows when the chunk is decoded.
     fn weigh(&mut self, number: u64, end_offset: i64, bytes: usize) {
         if let Some((place, _)) = self.ages.get(&number)
             && let Some(entry) = self.entries.get_mut(place)

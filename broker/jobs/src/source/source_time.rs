@@ -1,5 +1,5 @@
-//! How a job learns, other than from records, that a source partition will bring no earlier event
-//! times. So windows are reported without a next record, and no record is late.
+//! Advances a source partition's watermark without records, when it is known that no earlier event
+//! times will follow. Windows then fire without a further record, and no record is late.
 //!
 //! - `time: append`: the partition's leader promises it, see `shard/partition/append_times.rs`. The
 //!   job asks when its clock has passed the end of a window, and has read all records.
@@ -8,7 +8,7 @@
 //!   are complete, see `shard/derived_times.rs`. Alert rules do not wait for that. They are
 //!   evaluated once the job has reported a window, and again if it revises the result.
 //!
-//! In all other cases only records move the watermark, and idle partitions do not hold it back.
+//! In all other cases, only records advance the watermark, and idle partitions do not hold it back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,54 +26,56 @@ use streamgauge_stream::combine::{CombineError, Combiner};
 
 use crate::partitions::log::{JobLog, LogError};
 
-/// The first and the longest wait after an answer that does not suffice.
+/// The minimum and maximum retry backoff when a response does not reach the requested time.
 const RETRY_MS_MIN: i64 = 2;
 const RETRY_MS_MAX: i64 = 250;
 const LOST_GROUPS_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Clocks that differ by less count as equal: it may be that an answer took that long.
+/// Clock skew up to this is ignored, since it may be just the latency of a response.
 const CLOCK_DIFFERENCE_MS_MIN: i64 = 50;
 
-/// A leader whose clock was behind is asked again after this time, because the clock may have been
-/// corrected meanwhile.
+/// How long a leader's clock is assumed to stay behind. After that, the leader is queried again,
+/// because its clock may have been corrected.
 const CLOCK_BEHIND_MS_MAX: i64 = 5_000;
 
-/// The source of knowledge about the event times to come.
+/// Where the job gets a lower bound on a source partition's future event times.
 #[derive(Clone, Default)]
 pub enum SourceTime {
     #[default]
     Records,
     Append,
     Processing,
-    /// The job that makes the source topic. The log is the first partition of its internal topic.
+    /// The upstream job that writes the source topic. `job` is partition 0 of its internal topic.
     Results {
         job: Arc<dyn JobLog>,
-        /// How far its results lie behind earlier ones, at most.
+        /// The maximum out-of-orderness of the upstream job's results.
         disorder_ms: i64,
-        /// How far they may lie behind what the job tells.
+        /// How far the results' event times may lie behind the time that the upstream job reports.
         slack_ms: i64,
     },
-    /// Several tasks of that job write to each partition, and the event time is a field that need
-    /// not be the result's time. The watermark follows the records, but not past that job's.
+    /// Several tasks of the upstream job write to each partition, and the event time is a field
+    /// that need not be the result's time. The watermark follows the records, but never passes the
+    /// upstream job's watermark.
     Interleaved {
         job: Arc<dyn JobLog>,
         /// The bound on out-of-orderness.
         slack_ms: i64,
     },
-    /// The same job, for alerts.
+    /// The upstream job whose results this job's alert rules evaluate.
     Reports(Arc<dyn JobLog>, Finality),
 }
 
-/// An answer: all records at or after `end_offset` have later times than `time_ms`.
+/// A guarantee that all records at or after `end_offset` have event times after `time_ms`.
 #[derive(Debug, Clone)]
 pub struct Promise {
-    /// The other job's lost groups, as JSON.
+    /// The groups whose records the upstream job has lost, as JSON.
     lost_groups: Bytes,
     end_offset: i64,
     time_ms: i64,
-    /// Up to where another job has reported by the clock, if that counts.
+    /// For alert rules: the time up to which the upstream job has emitted windows by the wall
+    /// clock.
     reported_ms: Option<i64>,
-    /// No new results are to be expected until the other job gets records again.
+    /// True if no new results are expected until the upstream job receives records again.
     is_quiet: bool,
 }
 
@@ -128,11 +130,11 @@ fn of_reports(
     })
 }
 
-/// The promises about the source partitions of a job.
+/// Requests and applies the `Promise`s about future event times for a job's source partitions.
 pub struct SourceTimes {
     partitions: BTreeMap<i32, PartitionTime>,
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
-    /// By input: the lost groups that the combiner has.
+    /// For each input: the upstream job's lost groups, as last passed to the combiner.
     lost_groups: BTreeMap<usize, Bytes>,
 }
 
@@ -142,25 +144,25 @@ pub type Answer = (i32, Result<Promise, LogError>);
 struct PartitionTime {
     time: SourceTime,
     is_asked: bool,
-    /// Counts once everything below its offset has been read.
+    /// A received promise. It applies once all records below its `end_offset` have been read.
     promise: Option<Promise>,
     is_quiet: bool,
-    /// Up to where another job has reported.
+    /// The time up to which the upstream job has emitted its windows.
     reported_ms: Option<i64>,
     asked_at_ms: i64,
     wanted_ms: i64,
-    /// How far the clock of the partition's leader is ahead of this broker's, if that is much.
+    /// How far the partition leader's clock is ahead of this broker's; 0 if the skew is small.
     ahead_ms: i64,
-    /// When `ahead_ms` was found out.
+    /// When `ahead_ms` was measured.
     ahead_at_ms: i64,
-    /// When to ask again, after an answer that did not suffice.
+    /// When to retry after a request that failed or did not reach `wanted_ms`.
     ask_at_ms: i64,
     retry_ms: i64,
     refusal: Option<LogError>,
 }
 
 impl SourceTimes {
-    /// Takes the source partitions by their numbers.
+    /// `sources` has the source id and the kind of time of each source partition.
     pub fn new(sources: impl IntoIterator<Item = (i32, SourceTime)>) -> SourceTimes {
         let partition = |(source, time)| {
             (
@@ -178,7 +180,7 @@ impl SourceTimes {
         }
     }
 
-    /// True if the time of some partition is known without further records.
+    /// True if the watermark of some partition can advance without further records.
     pub fn are_known(&self) -> bool {
         self.partitions
             .values()
@@ -208,7 +210,7 @@ impl SourceTimes {
         !matches!(time, Some(SourceTime::Interleaved { .. }))
     }
 
-    /// Why a partition's time is not known, if somebody was asked in vain.
+    /// A status message if the last request for some partition's time bound failed.
     pub fn refusal(&self) -> Option<String> {
         self.partitions.iter().find_map(|(source, partition)| {
             let (_, index) = split_source(*source);
@@ -219,8 +221,8 @@ impl SourceTimes {
         })
     }
 
-    /// Prepares a new combiner. `reached_ms` is the greatest watermark of merge. With
-    /// `time: processing` all times lie after it, even if the clock has been set back.
+    /// Initialises a partition in a new combiner. `reached_ms` is merge's greatest watermark. With
+    /// `time: processing`, all records get later times, even if the clock has been set back.
     pub fn begin(
         &mut self,
         combiner: &mut Combiner,
@@ -230,9 +232,9 @@ impl SourceTimes {
         let Some(state) = self.partitions.get_mut(&partition) else {
             return Ok(());
         };
-        // Another broker may lead the partition now.
+        // Forget the clock skew and the backoff, since the partition's leader may have changed.
         (state.ahead_ms, state.ask_at_ms) = (0, 0);
-        // The new combiner does not know of it.
+        // The new combiner has not received the reported time yet.
         state.reported_ms = None;
         self.lost_groups.clear();
         match (&state.time, reached_ms) {
@@ -248,7 +250,8 @@ impl SourceTimes {
         Ok(())
     }
 
-    /// Call this before reading, with the partitions that have unread records.
+    /// Ends the idleness of inputs from upstream jobs that have `unread` partitions. Call this
+    /// before reading.
     pub fn note_unread(
         &mut self,
         combiner: &mut Combiner,
@@ -261,7 +264,7 @@ impl SourceTimes {
             .try_for_each(|source| self.end_quiet(combiner, *source, now_ms))
     }
 
-    /// Prepares for reading records. With `time: processing` they get this time.
+    /// Call this before reading a partition. With `time: processing`, its records get `now_ms`.
     pub fn begin_read(
         &self,
         combiner: &mut Combiner,
@@ -274,9 +277,9 @@ impl SourceTimes {
         }
     }
 
-    /// Raises the watermarks of the source partitions as far as is known. Asks for more where a
-    /// clock is past one of the `targets`. Returns when to call this again, if no answer comes
-    /// before.
+    /// Advances the source partitions' watermarks by the promises received. Requests a new promise
+    /// for each partition whose clock has passed one of the `targets`. Returns when to call this
+    /// again, unless a response arrives earlier.
     pub fn advance(
         &mut self,
         combiner: &mut Combiner,
@@ -288,7 +291,8 @@ impl SourceTimes {
             .source_watermarks()
             .map(|(partition, state)| (partition, state.watermark))
             .collect();
-        // Results may be ahead of the clock, and then in some partitions of their topic only.
+        // Take the newest time per input: results may be ahead of the clock in only some
+        // partitions.
         let mut newest_by_input: BTreeMap<usize, i64> = BTreeMap::new();
         for (partition, _) in &watermarks {
             let newest = newest_by_input.entry(split_source(*partition).0);
@@ -309,8 +313,8 @@ impl SourceTimes {
                 .take_if(|promise| next_offset >= promise.end_offset)
             {
                 let time_ms = match state.time {
-                    // The leader's clock may be wrong. The watermark never goes back, so it must
-                    // not go further than somebody needs.
+                    // Cap the promise, since the leader's clock may be wrong and the watermark
+                    // never goes back.
                     SourceTime::Append => promise.time_ms.min(now_ms.max(state.wanted_ms)),
                     SourceTime::Interleaved { slack_ms, .. } => {
                         let of_records = newest_ms.saturating_sub(slack_ms).saturating_sub(1);
@@ -318,7 +322,7 @@ impl SourceTimes {
                     }
                     _ => promise.time_ms,
                 };
-                // The source's job may run on a broker whose clock is ahead.
+                // Cap the time, since the upstream job may run on a broker whose clock is ahead.
                 let time_max = combiner.source_time_max(now_ms);
                 let time_ms = time_ms.min(time_max);
                 combiner.advance_watermark(partition, time_ms)?;
@@ -338,7 +342,8 @@ impl SourceTimes {
             }
             state.forget_slow_clock(now_ms);
             let clock_ms = match state.time {
-                // These records do not move the watermark, and may be ahead of the clock.
+                // Interleaved records do not advance the watermark by themselves, and may be ahead
+                // of the clock.
                 SourceTime::Interleaved { .. } => now_ms.max(newest_ms.saturating_add(1)),
                 SourceTime::Results { .. } | SourceTime::Reports(..) => {
                     let newest_ms = newest_by_input.get(&split_source(partition).0);
@@ -369,13 +374,14 @@ impl SourceTimes {
                     combiner.advance_watermark(partition, now_ms - 1)?;
                     continue;
                 }
-                // Unread records will raise the watermark. If there are none, the next commit wakes
-                // the job.
+                // No request is needed: the unread records will advance the watermark. If none is
+                // readable, the next commit wakes the job.
                 SourceTime::Append if next_offset < source.high_watermark() => continue,
                 SourceTime::Append => of_appends(source.time_bound(*wanted_ms)),
                 SourceTime::Results { job, slack_ms, .. }
                 | SourceTime::Interleaved { job, slack_ms } => {
-                    // The other job keeps only the latest wish, which its clock must reach.
+                    // Request no future time: the upstream job keeps only the latest requested
+                    // time, which its clock must reach.
                     let wanted_ms = now_ms.min(*wanted_ms).saturating_add(*slack_ms);
                     of_results(
                         job.derived_progress(split_source(partition).1, wanted_ms),
@@ -383,7 +389,7 @@ impl SourceTimes {
                     )
                 }
                 SourceTime::Reports(job, finality) => {
-                    // The other job is asked to report by the clock only what is past.
+                    // Request wall-clock results from the upstream job only for times in the past.
                     let past_ms = to_come().copied().filter(|target| *target < now_ms).max();
                     let needed_ms = past_ms.map(|it| finality.needed_ms(it));
                     let wish_ms = needed_ms.filter(|it| *it < now_ms).or(past_ms);
@@ -400,8 +406,8 @@ impl SourceTimes {
         Ok(again_at_ms)
     }
 
-    /// Fetches the lost groups of the job that writes a partition. Its results move the watermark
-    /// past the empty windows of those groups, so call this between reading and flushing.
+    /// Fetches the groups whose records the upstream jobs have lost. Upstream results advance the
+    /// watermark past those groups' empty windows, so call this between reading and flushing.
     pub async fn fetch_lost_groups(&mut self, combiner: &mut Combiner) {
         let firsts = self
             .partitions
@@ -414,19 +420,20 @@ impl SourceTimes {
             _ => None,
         }));
         for (source, request) in requests {
-            // A job that does not answer must not hold up the results that it has written.
+            // Use a timeout, so that an unresponsive upstream job does not delay the results it has
+            // written.
             if let Ok(Ok((_, groups))) = tokio::time::timeout(LOST_GROUPS_TIMEOUT, request).await {
                 inherit(&mut self.lost_groups, source, &groups, combiner);
             }
         }
     }
 
-    /// Waits for the next answer; `None` if nobody was asked.
+    /// Waits for the next response to a time request; `None` if no request is in flight.
     pub async fn next_answer(&mut self) -> Option<Answer> {
         self.answers.next().await
     }
 
-    /// Takes an answer.
+    /// Handles the response to a time request: stores its promise, or schedules a retry.
     pub fn take(
         &mut self,
         (at, answer): Answer,
@@ -440,7 +447,8 @@ impl SourceTimes {
         match answer {
             Ok(promise) => {
                 if matches!(partition.time, SourceTime::Append) {
-                    // A promise that suffices may be an old one.
+                    // A promise that reaches `wanted_ms` may be old, so it is only a lower bound on
+                    // the leader's clock.
                     let is_exact = promise.time_ms < partition.wanted_ms;
                     let leader_ms = promise.time_ms.saturating_add(1);
                     partition.note_clock(leader_ms, partition.asked_at_ms, is_exact);
@@ -462,8 +470,8 @@ impl SourceTimes {
         Ok(())
     }
 
-    /// The other job goes on. Its next results may come in any partition, so that none is idle: the
-    /// partitions get the results of the same window one after the other.
+    /// Marks all partitions of an input as active, because its upstream job has resumed. That job
+    /// writes a window's results to one partition after another, so none may count as idle.
     fn end_quiet(
         &mut self,
         combiner: &mut Combiner,
@@ -497,8 +505,9 @@ fn inherit(
 }
 
 impl PartitionTime {
-    /// The leader's clock was at `leader_ms` when this one was at `now_ms`, or even later unless
-    /// `is_exact`. So the windows end on time although the clocks differ.
+    /// Updates the estimated clock skew, so that windows close on time despite it. The leader's
+    /// clock read `leader_ms` when the local one read `now_ms`; unless `is_exact`, that is a lower
+    /// bound.
     fn note_clock(&mut self, leader_ms: i64, now_ms: i64, is_exact: bool) {
         let ahead_ms = leader_ms.saturating_sub(now_ms);
         if is_exact || ahead_ms > self.ahead_ms {
@@ -510,8 +519,9 @@ impl PartitionTime {
         }
     }
 
-    /// While the leader's clock is taken to be behind, nobody is asked. So nobody would learn that
-    /// it no longer is. The job calls this often enough for that, because its waits are short.
+    /// Expires an estimate that the leader's clock is behind. That estimate postpones requests, so
+    /// a corrected clock would go unnoticed. The job's waits are short, so it calls this often
+    /// enough.
     fn forget_slow_clock(&mut self, now_ms: i64) {
         let age_ms = now_ms.saturating_sub(self.ahead_at_ms).saturating_abs();
         if age_ms >= CLOCK_BEHIND_MS_MAX {

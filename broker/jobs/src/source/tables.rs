@@ -13,10 +13,10 @@ use crate::partitions::log::LogError;
 use crate::safeguards::budget::Share;
 
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The tables of one job take at most this part of the broker's memory for jobs.
+/// One job's tables may take at most 1/`BUDGET_PARTS` of the broker's memory budget for jobs.
 const BUDGET_PARTS: usize = 4;
 
-/// The memory of one job's tables.
+/// Accounts for the memory of one job's tables in the broker's budget.
 pub(crate) struct TableMemory {
     cluster: Arc<dyn JobCluster>,
     job: String,
@@ -32,7 +32,8 @@ impl TableMemory {
         }
     }
 
-    /// Drops the tables if they do not fit, since merge has them too. So they make no job wait.
+    /// Charges the tables to the budget, and drops them if they do not fit. Merge has the tables
+    /// too, so they never make a job wait.
     pub fn count(&mut self, tables: &Tables) {
         let (bytes, budget_bytes) = (tables.bytes(), self.cluster.memory_bytes_max());
         if bytes == 0 {
@@ -53,7 +54,7 @@ impl TableMemory {
     }
 }
 
-/// Reads all that the loader lacks. It is safe to cancel.
+/// Reads all table records that the loader still lacks. It is safe to cancel.
 pub(crate) async fn load(
     loader: &mut TableLoader,
     (plan, inputs): (&Plan, &[TopicInfo]),

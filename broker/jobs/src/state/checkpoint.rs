@@ -1,12 +1,11 @@
-//! Writes checkpoints into the internal partition, and knows when the next one is due.
+//! Writes checkpoints into the internal partition, and decides when the next one is due.
 //!
-//! Most checkpoints hold only what has changed since the one before; see [`super::internal`]. A new
-//! base is due once the log has got twice as much since the last one as that took. So bases cost at
-//! most half as much as everything else in the log, and a restart reads some three times the
-//! state.
+//! Most checkpoints are incremental; see [`super::internal`]. A new base (a full checkpoint) is due
+//! once the log has grown by twice the size of the last base. So bases cost at most half as much as
+//! everything else in the log, and a restart reads about three times the state's size.
 //!
-//! State in runs is not written again. So a checkpoint of it is due after a fixed amount of log,
-//! and a restart replays no more than that, whatever the size of the state.
+//! A checkpoint does not rewrite state that is already in runs. For such state, one is due after a
+//! fixed amount of log, so a restart replays no more than that, whatever the state's size.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,27 +21,28 @@ use super::scan::Chain;
 use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};
 
-/// How many chunks (of 256 KiB) may be unanswered at once.
+/// The maximum number of chunk appends (of 256 KiB each) in flight.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// So many rows are replayed in under a second: with a small state, and with a large one.
+/// The number of rows that can be replayed in under a second, with a small and with a large state.
 const REPLAYED_ROWS: u64 = 500_000;
 const REPLAYED_ROWS_IF_LARGE: u64 = 200_000;
 
-/// A task that has had no batch for so long has time for a checkpoint.
+/// After this long without a batch, a task counts as idle enough to take a checkpoint.
 const QUIET_MS: i64 = 250;
 
 /// When checkpoints are made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckpointPolicy {
-    /// A checkpoint is due after this many bytes of the internal log, or after twice as many as the
-    /// last one took if that is more. A saved group takes as long to restore as a row to replay, so
-    /// more checkpoints would hardly shorten a restart.
+    /// A checkpoint is due after this many bytes of the internal log, or after twice the last
+    /// checkpoint's size if that is more. Restoring a group takes as long as replaying a row, so
+    /// more frequent checkpoints would hardly shorten a restart.
     pub applied_bytes: usize,
     /// A checkpoint is also due this long after the last one, if anything was applied since.
     pub interval_ms: i64,
-    /// Up to this size, a state also waits for as many bytes of the log as it takes in memory.
-    /// While a state grows, the last checkpoint says too little about the cost of the next one.
+    /// A checkpoint also waits for as many log bytes as the state takes in memory, up to this
+    /// limit. While the state grows, the last checkpoint's size underestimates the cost of the next
+    /// one.
     pub state_bytes_max: usize,
 }
 
@@ -58,21 +58,22 @@ impl Default for CheckpointPolicy {
 }
 
 impl CheckpointPolicy {
-    /// Tests have frequent checkpoints of small states, and want runs of several chunks.
+    /// The size of a run's chunks. It shrinks with `applied_bytes`, so that tests with frequent
+    /// checkpoints of small states still get runs of several chunks.
     pub(crate) fn run_chunk_bytes(&self) -> usize {
         self.applied_bytes.clamp(512, RUN_CHUNK_BYTES)
     }
 }
 
-/// Makes one checkpoint after another.
+/// Schedules and writes a merge task's checkpoints, one at a time.
 pub struct Checkpoints {
     policy: CheckpointPolicy,
     log: Arc<dyn JobLog>,
-    /// Since the last checkpoint.
+    /// The bytes of the internal log that were applied since the last checkpoint began.
     applied_bytes: usize,
     run_bytes: usize,
     need: Need,
-    /// What the last checkpoint had to flush.
+    /// The size of the runs that were flushed for the last checkpoint.
     flushed_bytes: usize,
     last_bytes: usize,
     last_at_ms: i64,
@@ -81,9 +82,10 @@ pub struct Checkpoints {
     /// `None` until there is a checkpoint.
     chain: Option<ChainInLog>,
     writing: Option<Writing>,
-    /// The ids of this task's checkpoints that it has not met in the log yet.
+    /// The ids of this task's checkpoints that it has not yet read back from the log.
     unread: BTreeSet<u64>,
-    /// An offset that another broker needs, and until when the log's start stays below it.
+    /// The first offset that another broker running this job needs, and until when the log must
+    /// keep it.
     rival: Option<(i64, i64)>,
     /// See [`Checkpoints::kept_from`].
     kept_from: i64,
@@ -102,10 +104,10 @@ enum Need {
 /// The checkpoints that a restart needs.
 struct ChainInLog {
     latest_id: u64,
-    /// Where the base begins.
+    /// The offset of the chain's base checkpoint.
     base_offset: i64,
     base_bytes: usize,
-    /// The bytes that the log got since, from combine and from checkpoints.
+    /// The bytes appended to the log since the base, by combine and by checkpoints.
     later_bytes: usize,
 }
 
@@ -113,11 +115,12 @@ struct ChainInLog {
 struct Writing {
     id: u64,
     is_base: bool,
-    /// The first record, until the runs that it is to list are committed.
+    /// The checkpoint's first record, held back until the runs that it lists are committed.
     waiting: Option<(CheckpointMeta, Option<Vec<RunId>>)>,
-    /// The log is needed from here on, and from the chain's base.
+    /// The first offset that a restart from this checkpoint needs, apart from the chain's base.
     needed_from: i64,
-    /// The output of compactions that the checkpoint does not list lies from here on.
+    /// The log must also be kept from this offset, for compaction output that the checkpoint does
+    /// not list.
     compacting_from: i64,
     /// Where the checkpoint begins, once that is known.
     offset: Option<i64>,
@@ -150,7 +153,7 @@ impl Checkpoints {
             last_bytes: chain.map_or(0, |chain| chain.latest().bytes),
             last_at_ms: now_ms,
             quiet_at_ms: i64::MAX,
-            // Changes cannot follow a legacy checkpoint, so the next one is a base.
+            // An incremental checkpoint cannot follow a legacy one, so the next one is a base.
             chain: chain
                 .filter(|chain| !chain.latest().meta.start.is_legacy())
                 .map(|chain| ChainInLog {
@@ -170,8 +173,9 @@ impl Checkpoints {
         }
     }
 
-    /// Notes work on a batch, for a state with so many bytes in runs. A large state is slow to
-    /// replay, so a gap in the stream is used for a checkpoint after an eighth of the usual log.
+    /// Records that a batch was processed, for a state with `disk_bytes` in runs. A large state is
+    /// slow to replay, so a pause in the stream triggers a checkpoint after an eighth of the usual
+    /// log bytes.
     pub fn note_work(&mut self, disk_bytes: u64, now_ms: i64) {
         let bytes = (self.bytes_with_runs(disk_bytes) / 8).max(self.last_bytes.saturating_mul(2));
         self.quiet_at_ms = match self.is_large(disk_bytes) && self.applied_bytes >= bytes {
@@ -180,7 +184,7 @@ impl Checkpoints {
         };
     }
 
-    /// Notes a run that was written. A restart passes its chunks on its way to the checkpoint.
+    /// Counts the bytes of a run that was written, since a restart must scan past its chunks.
     pub fn note_run(&mut self, bytes: usize) {
         self.run_bytes += bytes;
         if let Some(chain) = &mut self.chain {
@@ -188,21 +192,24 @@ impl Checkpoints {
         }
     }
 
-    /// Notes the size of the runs that were flushed for the checkpoint that begins.
+    /// Records the size of the runs that were flushed for the new checkpoint.
     pub fn note_flushed(&mut self, bytes: usize) {
         self.flushed_bytes = bytes;
     }
 
-    /// Notes a checkpoint in the log. `is_live` unless it is from before this task.
+    /// Handles a checkpoint that was read from the log. `is_live` is false if it predates this
+    /// task.
     pub fn note_read(&mut self, meta: &CheckpointMeta, is_live: bool, now_ms: i64) {
         if !self.unread.remove(&meta.id) && is_live && meta.has_runs() {
-            // Another broker runs the job too, and probably not for long.
+            // Another broker is also running the job, probably briefly. Keep the log that it needs
+            // for a while.
             let until_ms = now_ms.saturating_add(self.policy.interval_ms / 2);
             self.rival = Some((meta.needed_from(), until_ms));
         }
     }
 
-    /// Moves the log's start no more: the task that follows may have restored any checkpoint.
+    /// Stops advancing the log's start offset, since the next task may have restored any
+    /// checkpoint.
     pub fn keep_log(&mut self) {
         self.rival = Some((0, i64::MAX));
     }
@@ -217,13 +224,13 @@ impl Checkpoints {
         self.need = Need::Now;
     }
 
-    /// Makes a checkpoint due now, which keeps nothing of the log for another broker.
+    /// Makes a checkpoint due now, and lets it delete the part of the log kept for another broker.
     pub fn cut_now(&mut self) {
         (self.need, self.rival) = (Need::Now, None);
     }
 
-    /// Makes a checkpoint due after the first batch, and each next one after twice as many bytes.
-    /// So a task that is killed again and again still gets through its log.
+    /// Makes a checkpoint due after the first batch, and doubles the byte threshold after each one.
+    /// A task that is killed repeatedly then still makes progress through its log.
     pub fn begin_early(&mut self) {
         self.early_bytes = 1;
     }
@@ -232,7 +239,8 @@ impl Checkpoints {
         !self.is_writing() && self.applied_bytes >= self.early_bytes
     }
 
-    /// Where the last checkpoint has cut the log, or would have but for its chain.
+    /// The log start offset that the last checkpoint set, or would have set if its chain allowed
+    /// it.
     pub fn kept_from(&self) -> i64 {
         self.kept_from
     }
@@ -242,7 +250,7 @@ impl Checkpoints {
         self.applied_bytes as u64
     }
 
-    /// So much of the log is not worth a checkpoint to cut it.
+    /// The amount of dead log that is tolerated, because reclaiming less is not worth a checkpoint.
     pub fn slack_bytes(&self) -> u64 {
         let bytes = (self.policy.applied_bytes).max(self.last_bytes.saturating_mul(2));
         (bytes as u64).saturating_mul(4)
@@ -252,35 +260,37 @@ impl Checkpoints {
         self.writing.is_some()
     }
 
-    /// True if [`Checkpoints::advance`] has something to wait for.
+    /// True if the checkpoint has appended its first record, so [`Checkpoints::advance`] may be
+    /// polled.
     pub fn is_appending(&self) -> bool {
         let writing = self.writing.as_ref();
         writing.is_some_and(|writing| writing.waiting.is_none())
     }
 
-    /// For a state of this size in memory, of which nothing is in runs.
+    /// True if a checkpoint is due for a state that takes `state_bytes` in memory and has no runs.
     pub fn is_due(&self, state_bytes: usize, now_ms: i64) -> bool {
         let bytes = state_bytes.min(self.policy.state_bytes_max);
         self.is_due_after(bytes.max(self.policy.applied_bytes), now_ms)
     }
 
-    /// For a state that has so many bytes in runs.
+    /// True if a checkpoint is due for a state that has `disk_bytes` in runs.
     pub fn is_due_with_runs(&self, disk_bytes: u64, now_ms: i64) -> bool {
         self.is_due_after(self.bytes_with_runs(disk_bytes), now_ms)
     }
 
     fn bytes_with_runs(&self, disk_bytes: u64) -> usize {
-        // A small state changes the same cells again and again, so each flush costs extra. A large
-        // one is slower to replay, since its cache is empty then.
+        // Checkpoint a large state twice as often: it replays more slowly, with an empty cache. A
+        // small state changes the same cells repeatedly, so each flush costs extra.
         let bytes = self.policy.applied_bytes / if self.is_large(disk_bytes) { 2 } else { 1 };
-        // A few rows may change many large cells, which each checkpoint then writes whole.
+        // Wait longer after a large flush: a few rows may change many large cells, which each
+        // checkpoint writes whole.
         let usual_bytes = self.policy.applied_bytes.saturating_mul(2);
         let excess = self.flushed_bytes.saturating_sub(usual_bytes);
         bytes.max(excess.saturating_mul(2))
     }
 
-    /// False while the `rows` since the last checkpoint are quick to replay, and the cells that
-    /// they have changed are larger than they are. Many wide rows of a join then expire unwritten.
+    /// False while the `rows` since the last checkpoint are quick to replay, and smaller than the
+    /// cells that they changed. Deferring the flush lets many wide rows of a join expire unwritten.
     pub fn is_worth_a_flush(
         &self,
         rows: u64,
@@ -317,24 +327,24 @@ impl Checkpoints {
         self.applied_bytes > 0 || self.need > Need::None
     }
 
-    /// When the interval since the last checkpoint is over, or the stream has a gap.
+    /// When the next checkpoint is due by time: after the interval, or earlier if the stream
+    /// pauses.
     pub fn due_at_ms(&self) -> i64 {
         (self.last_at_ms.saturating_add(self.policy.interval_ms)).min(self.quiet_at_ms)
     }
 
-    /// The checkpoint whose changes the next one is to hold; `None` if the next one is to be a
-    /// base.
+    /// The id of the checkpoint that the next, incremental one builds on; `None` if a base is due.
     pub fn predecessor(&self) -> Option<u64> {
         let chain = self.chain.as_ref()?;
         let is_long = chain.later_bytes >= chain.base_bytes.saturating_mul(2);
-        // Another broker that also ran the job may have cut the log for its own chain.
+        // Another broker that also ran the job may have deleted this chain's base from the log.
         let is_cut = self.log.start_offset() > chain.base_offset;
         (!is_long && !is_cut).then_some(chain.latest_id)
     }
 
-    /// Begins a checkpoint of a merger that has these runs, if it uses any. Its first record waits
-    /// for [`Checkpoints::list_runs`], and its chunks follow; see [`Checkpoints::wants_chunk`].
-    /// The running compactions have appended nothing before `compacting_from`.
+    /// Begins a checkpoint that lists `runs`, if the merger uses any. [`Checkpoints::list_runs`]
+    /// appends its first record, and the chunks follow; see [`Checkpoints::wants_chunk`].
+    /// `compacting_from` is a lower bound on the offsets that running compactions have appended.
     pub fn begin(
         &mut self,
         meta: CheckpointMeta,
@@ -403,9 +413,9 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Waits for the next answer. After the last one, moves the start of the log up to what a
-    /// restart needs. Poll this only while [`Checkpoints::is_appending`]. The future may be dropped
-    /// at any await.
+    /// Waits for the next append to complete. After the last one, advances the log's start offset
+    /// to what a restart needs. Poll this only while [`Checkpoints::is_appending`]. It is safe to
+    /// cancel.
     pub async fn advance(&mut self, now_ms: i64) -> Result<(), JobError> {
         let Some(writing) = &mut self.writing else {
             return Ok(());
@@ -452,7 +462,7 @@ impl Checkpoints {
                     latest_id: writing.id,
                     base_offset,
                     base_bytes: writing.bytes,
-                    // Little was applied since it began.
+                    // Count only the bytes applied since this checkpoint began, which are few.
                     later_bytes: self.applied_bytes,
                 });
             }

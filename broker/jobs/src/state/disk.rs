@@ -6,8 +6,8 @@ use streamgauge_replica::topics::{AGGREGATION_TOPIC_PREFIX, job_of};
 
 use crate::partitions::cluster::JobCluster;
 
-/// Tells the broker's budget the sizes of the logs, unless that was done a moment ago. Returns true
-/// if all replicas here together are past the limit.
+/// Reports the sizes of the internal logs to the broker's budget, unless they were just measured.
+/// Returns true if the local replicas together exceed the disk limit.
 pub fn measure_logs(cluster: &dyn JobCluster, now_ms: i64) -> bool {
     let budget = cluster.state_budget();
     if !budget.claim_measurement(now_ms) {
@@ -33,8 +33,8 @@ pub fn measure_logs(cluster: &dyn JobCluster, now_ms: i64) -> bool {
     budget.are_logs_full()
 }
 
-/// A log counts on its leader once for each replica. That broker has about as many replicas of logs
-/// that others lead, and cannot stop their jobs.
+/// The replication factor of a job's logs. A leader counts each log once per replica, because it
+/// stores about as many replicas for other leaders, whose jobs it cannot stop.
 pub fn replicas(cluster: &dyn JobCluster, job: &str) -> usize {
     let factor = cluster.derived_topic(job).map(|it| it.replication_factor);
     usize::from(factor.unwrap_or(1).max(1).unsigned_abs())

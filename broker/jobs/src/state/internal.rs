@@ -1,5 +1,5 @@
-//! The batches that lie beside combine's in an internal partition: where the job began, and merge's
-//! checkpoints and runs.
+//! The batches that an internal partition holds besides combine's: the job's start position, and
+//! merge's checkpoints and runs.
 //!
 //! ```text
 //! combine's batch    records without keys, see the aggregator's partial/mod.rs
@@ -12,30 +12,29 @@
 //! chunk of a run     one record: key "run" | run id u64 BE | number u32 BE, value the chunk
 //! ```
 //!
-//! The first record of combine's batch has the epoch of its version as a header, u64 BE, unless
-//! that is 0. After a fence, batches of earlier epochs are skipped. Another header has the batch's
-//! offset counts; earlier releases ignore it, like the ledger in a checkpoint.
+//! The first record of combine's batch has a header with its version's epoch, u64 BE, unless that
+//! is 0. After a fence, batches of earlier epochs are skipped. Another header has the batch's
+//! offset counts. Earlier releases ignore that header, as they ignore the ledger in a checkpoint.
 //!
-//! Alert rules may change while their job runs. From a "rules" on, the partition is evaluated by
-//! those of the declaration in it. So a restart evaluates each window by the rules of then, and
-//! says nothing twice.
+//! Alert rules may change while their job runs. The batches after a "rules" record are evaluated
+//! with the rules of its declaration. So a replay evaluates each window with the rules that applied
+//! at the time, and emits nothing twice.
 //!
-//! A checkpoint's batches lie among combine's, in order. The checkpoint counts only once its last
-//! chunk is there. It holds the state at an offset before its own, so a restart restores it and
-//! then applies combine's batches from that offset on.
+//! A checkpoint's batches are interleaved with combine's, in order. The checkpoint is valid only
+//! once its last chunk is in the log. It holds the state as of an earlier offset, so a restart
+//! restores it and then applies combine's batches from that offset on.
 //!
-//! A *base* holds the whole state. Any other checkpoint holds what has changed since the one
-//! before, which it names. So a restart needs a chain: a base and all checkpoints up to the latest.
-//! The start of the log moves up only to what the chain needs, and only once its last checkpoint
-//! has committed. So there is always a complete chain, or the whole log. For a moment two brokers
-//! may run the same job, and write two chains. Each of them is good, as long as the log has all of
-//! it.
+//! A *base* holds the whole state. Any other checkpoint is incremental, and names its predecessor.
+//! So a restart needs a *chain*: a base and all checkpoints up to the latest. The log's start
+//! offset advances only up to what the chain needs, and only once its last checkpoint has
+//! committed. So there is always a complete chain, or the whole log. Two brokers may briefly run
+//! the same job and write two chains. Either is valid as long as the log has all of it.
 //!
-//! Keyed state is in *runs*, and the chain has only the rest. A
-//! checkpoint lists the offsets of its runs' chunks, which are committed before it begins. The
-//! log's start never passes these either. Whichever of two brokers has cut the log further has a
-//! checkpoint that needs nothing before its cut. A chunk may be copied to the log's end, so that
-//! the start can pass it. All batches with the same key then have the same value.
+//! Keyed state is stored in *runs* (sorted files), and the chain has only the rest. A checkpoint
+//! lists the offsets of its runs' chunks, which are committed before it begins. The log's start
+//! offset never passes these either. If two brokers advance the start offset, the one that went
+//! further has a checkpoint that needs nothing before it. A chunk may be copied to the log's end,
+//! so that the start offset can pass it. All batches with the same key then have the same value.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +67,7 @@ const KEY_CHECKPOINT: &[u8] = b"checkpoint";
 const KEY_CHUNK: &[u8] = b"chunk";
 const KEY_RUN: &[u8] = b"run";
 
-/// The chunk of a run begins within so many bytes of its batch.
+/// Upper bound on the byte position of a run's chunk within its batch.
 pub const RUN_VALUE_AT_MAX: usize = 128;
 
 const HEADER_EPOCH: &str = "epoch";
@@ -80,8 +79,8 @@ const HEADER_OFFSET_COUNTS: &str = "tallies";
 /// The most that one internal batch may decompress to. Our own are not compressed.
 pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
-/// Which derived topic an internal topic belongs to, and where its sources begin. Written once,
-/// before anything else.
+/// The first record of an internal topic: which derived topic it belongs to, and where the job
+/// starts reading its sources. It is written once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartMark {
     pub derived_topic_id: String,
@@ -89,39 +88,42 @@ pub struct StartMark {
     /// The declaration to which the state belongs, word for word. Empty in a legacy mark.
     #[serde(default)]
     pub declaration: StoredJob,
-    /// That of the source topic, if the job evaluates alert rules on its results.
+    /// The source topic's declaration, if the job evaluates alert rules on that topic's results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_declaration: Option<StoredJob>,
-    /// Those of the jobs before the source on which the key and the time of its rows depend.
+    /// The declarations of the jobs upstream of the source that determine its rows' key and time.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(with = "upstream_jobs")]
     pub upstream_declarations: BTreeMap<String, StoredJob>,
-    /// For how long such a job takes revised results. That depends on all jobs that lead to them.
+    /// For alert rules: how long the job accepts revised results. This depends on all upstream
+    /// jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_lateness_ms: Option<i64>,
-    /// True if anomaly rules without a season keep their extremes, from `metadata.version` 35 on.
+    /// True if anomaly rules without a season use `Model::Extremes`, as from `metadata.version` 35
+    /// on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_extremes: bool,
-    /// In a batch of rules: a result is expected after this time, although there has been none.
+    /// Only in a "rules" record: the rules expect a result after this time, even if there has never
+    /// been one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expects_result_after_ms: Option<i64>,
-    /// Indexed by source partition. Partitions that the source topic got later are read from their
-    /// start.
+    /// The first offset to read, indexed by source partition. Partitions that were added later are
+    /// read from their start.
     pub start_offsets: Vec<i64>,
-    /// The same for the topic of each join.
+    /// The start offsets of each joined topic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub joined: Vec<JoinedStart>,
     /// See [`Scope::history_to`].
     #[serde(default)]
     pub history_to: Offsets,
-    /// The ends of the sources when the job began, if it counts the records before them in any
-    /// order.
+    /// The sources' end offsets when the job began. Set if the job accepts the records before them
+    /// in any order of event time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_to: Option<Offsets>,
     /// Set for a reset that replaces the results of earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced: Option<Replaced>,
-    /// The levels with which the job writes.
+    /// The format versions of the state that the job writes.
     #[serde(default)]
     pub levels: Levels,
 }
@@ -129,16 +131,17 @@ pub struct StartMark {
 /// The event times that bound the results which a reset replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replaced {
-    /// The time of the sources' first records. Results from before it have no records left.
-    /// `i64::MIN` if the sources are known to have the records of all results.
+    /// The event time of the sources' first remaining records. Earlier results have no records
+    /// left. `i64::MIN` if the sources are known to have the records of all results.
     pub first_ms: i64,
     /// The start of the first whole window, if earlier records are deleted or skipped.
     pub whole_from_ms: Option<i64>,
-    /// No deleted or skipped record is later. No result that may have one is deleted.
+    /// Upper bound on the event times of deleted or skipped records. The reset keeps any result
+    /// that may include such a record.
     pub missing_to_ms: Option<i64>,
 }
 
-/// Says where the job began to read a joined topic.
+/// The offsets at which the job began to read a joined topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedStart {
     pub topic_id: String,
@@ -193,12 +196,12 @@ impl StartMark {
         json_batch(KEY_START, self, now_ms)
     }
 
-    /// The batch from which on the declaration's rules count.
+    /// The "rules" batch, after which this mark's alert rules apply.
     pub fn to_rules_batch(&self, now_ms: i64) -> Result<Bytes, JobError> {
         json_batch(KEY_RULES, self, now_ms)
     }
 
-    /// True if the state was made under the same rules.
+    /// True if both marks have the same declarations and rule settings.
     pub fn has_rules_of(&self, other: &StartMark) -> bool {
         self.declaration == other.declaration
             && self.source_declaration == other.source_declaration
@@ -207,8 +210,8 @@ impl StartMark {
             && self.keeps_extremes == other.keeps_extremes
     }
 
-    /// Compiles the mark's declaration over the jobs as they were then. `source` stands in for a
-    /// source declaration that the mark lacks.
+    /// Compiles the mark's declaration against the upstream declarations stored in the mark.
+    /// `source` is the fallback if the mark has no source declaration.
     pub fn plan(&self, topic: &str, source: Option<&StoredJob>) -> Result<Plan, CompileFailure> {
         let source = self.source_declaration.as_ref().or(source);
         compile_skipping_rules(topic, &self.declaration, |name| {
@@ -230,8 +233,9 @@ pub struct Fence {
     /// True if the results of this epoch belong into the version's staging topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_staging: bool,
-    /// Set once the version has been [changed in place](streamgauge_catalog::in_place): the
-    /// declaration of the batches from here on. Until then, it is that of the start mark.
+    /// The declaration that applies to the batches after this fence, once the version has been
+    /// [changed in place](streamgauge_catalog::in_place). If `None`, the start mark's declaration
+    /// applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declaration: Option<StoredJob>,
 }
@@ -242,7 +246,7 @@ impl Fence {
     }
 }
 
-/// A batch of combine's.
+/// Builds the batch that combine appends to an internal partition.
 pub fn partials_batch(
     records: &[Bytes],
     offset_counts: Option<&OffsetCounts>,
@@ -269,7 +273,7 @@ pub fn partials_batch(
     });
     let mut headers: Vec<_> = headers.chain(of_offset_counts).collect();
     let mut builder = BatchBuilder::new();
-    // A record's own head takes a few bytes, and so do the headers.
+    // Reserve some extra bytes per record, for its framing and the headers.
     let bytes = records.iter().map(|record| record.len() + 64);
     builder.reserve(bytes.chain(offset_counts.as_ref().map(Vec::len)).sum());
     for record in records {
@@ -285,14 +289,14 @@ pub fn partials_batch(
 pub struct CheckpointMeta {
     /// No other checkpoint in the log has this id.
     pub id: u64,
-    /// The checkpoint before, if this one only has what has changed since.
+    /// The id of the previous checkpoint if this one is incremental; `None` for a base.
     pub after: Option<u64>,
-    /// The state has everything below this offset of the log.
+    /// The state includes all batches below this offset of the internal partition.
     pub state_offset: i64,
     pub start: StartMark,
-    /// The ends of the logs of results, late records and dead letters. All earlier outputs are
-    /// below them. After a long pause the partitions may have forgotten the job as a producer. The
-    /// job then searches the logs from here on for what it wrote since.
+    /// The end offsets of the logs of results, late records and dead letters; all earlier outputs
+    /// lie below them. If a partition has expired the job's producer state after a long pause, the
+    /// job searches the log from this offset for what it has written since.
     pub output_ends: Vec<Option<i64>>,
     /// The generations of the producer ids for these logs; see [`crate::merge::output`].
     #[serde(default)]
@@ -315,11 +319,11 @@ pub struct CheckpointMeta {
     pub batch_at_ms: i64,
 }
 
-/// Where the chunks of a run lie.
+/// The offsets of a run's chunks in the internal partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunPlace {
     pub id: u64,
-    /// The offset of the first chunk, and then the distance to each next one.
+    /// The offsets, delta-encoded: that of the first chunk, then the distance to each next one.
     steps: Vec<i64>,
 }
 
@@ -387,12 +391,12 @@ pub fn run_chunk_batch(chunk: &RunChunk, now_ms: i64) -> Result<Bytes, JobError>
         .map_err(|error| JobError::retry("a chunk of a run cannot be written", error))
 }
 
-/// The chunk in a whole batch that [`run_chunk_batch`] has made.
+/// Extracts the chunk from a complete batch that [`run_chunk_batch`] has built.
 pub fn read_run_chunk(batch: &Bytes) -> Option<RunChunk> {
     let (_, Head::RunChunk { at, value_at }) = read_head(batch)? else {
         return None;
     };
-    // The record ends with the number of its headers.
+    // Drop the last byte, which is the record's header count.
     let value = batch.get(value_at..batch.len() - 1)?;
     Some(RunChunk {
         run: at.run,
@@ -418,7 +422,7 @@ pub enum Entry {
     Partials {
         epoch: u64,
         result_bytes_max: usize,
-        /// `None` for a batch of an earlier release.
+        /// What became of the batch's source offsets; `None` for a batch of an earlier release.
         offset_counts: Option<OffsetCounts>,
         /// True if another merge task has sent it, and not combine.
         is_exchange: bool,
@@ -433,37 +437,37 @@ pub enum Entry {
         is_last: bool,
         bytes: Bytes,
     },
-    /// Read only by its offset.
+    /// A chunk of a run. Sequential readers skip it; it is read by offset when needed.
     RunChunk,
-    /// A start mark or a checkpoint of another version, which this program cannot read.
+    /// A start mark or a checkpoint from another release, in a format that this one cannot read.
     Unreadable(Unreadable),
     /// Not one of our batches; it is skipped.
     Foreign,
 }
 
-/// What can be known of a start mark or a checkpoint of any version.
+/// The owner of an unreadable start mark or checkpoint, and why it cannot be read.
 #[derive(Debug, Clone)]
 pub struct Unreadable {
     pub derived_topic_id: String,
     pub error: LevelError,
 }
 
-/// The part of a [`StartMark`] that all versions write alike.
+/// The fields of a [`StartMark`] that have the same format in all releases.
 #[derive(Deserialize)]
 struct StartHead {
     derived_topic_id: String,
-    /// Versions before the first levels did not write any.
+    /// Absent in marks from releases that predate format levels.
     #[serde(default)]
     levels: Levels,
 }
 
-/// The part of a [`CheckpointMeta`] that all versions write alike.
+/// The fields of a [`CheckpointMeta`] that have the same format in all releases.
 #[derive(Deserialize)]
 struct CheckpointHead {
     start: StartHead,
 }
 
-/// Recognizes a batch by its first record.
+/// Classifies a batch by its first record.
 pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError> {
     if header.is_internal() || header.is_control() {
         return Ok(Entry::Foreign);
@@ -509,7 +513,7 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
     Ok(entry.unwrap_or(Entry::Foreign))
 }
 
-/// The kinds of batches that their first bytes tell apart.
+/// The kinds of batches that can be distinguished by their first bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Head {
     Partials,
@@ -517,12 +521,12 @@ pub enum Head {
     Other,
 }
 
-/// Recognizes a batch by its first bytes, without verifying its checksum.
+/// Classifies a batch by its first bytes, without verifying its checksum.
 pub fn read_head(head: &[u8]) -> Option<(BatchHeader, Head)> {
     let header = BatchHeader::parse(head).ok()?;
     let kind = || {
         let mut rest = head.get(BATCH_HEADER_BYTES..)?;
-        // The record's length, its attributes (0) and the deltas of its timestamp and offset.
+        // Skip the record's length, its attributes (0) and its timestamp and offset deltas.
         for _ in 0..4 {
             varint::take_signed(&mut rest)?;
         }
@@ -568,7 +572,8 @@ fn read_chunk(place: &[u8], bytes: Bytes) -> Option<Entry> {
     let is_last = match last {
         [0] => false,
         [1] => true,
-        // The first release has the flag only in the chunk itself, as its second byte.
+        // The first release stored the `is_last` flag not in the key, but as the chunk's second
+        // byte.
         [] => *bytes.get(1)? == 1,
         _ => return None,
     };

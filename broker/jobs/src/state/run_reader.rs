@@ -16,10 +16,10 @@ use crate::error::JobError;
 use crate::partitions::log::JobLog;
 use crate::partitions::parts::LogParts;
 
-/// A small read that takes longer has missed the page cache.
+/// A small read that takes longer than this is assumed to have missed the page cache.
 const CACHED_READ_MAX: Duration = Duration::from_micros(60);
 const SMALL_READ_BYTES: usize = 8 << 10;
-/// After such a read, so many of the next ones are announced to the disk.
+/// After a page cache miss, this many further reads get read-ahead hints.
 const HINTED_READS: u32 = 256;
 
 /// A damaged block is searched for in so many chunks, since a large cell may fill several.
@@ -35,9 +35,9 @@ pub struct RunReader {
 }
 
 struct Chunks {
-    /// By the chunk's number.
+    /// The location of each chunk, indexed by chunk number.
     places: Vec<ChunkPlace>,
-    /// The least of their offsets.
+    /// The lowest offset in `places`.
     first_offset: Option<i64>,
 }
 
@@ -60,7 +60,7 @@ impl RunReader {
         Arc::new(reader)
     }
 
-    /// `None` while this broker has no replica.
+    /// The local replica of the internal partition; `None` while this broker has none.
     pub fn replica(&self) -> Option<&dyn LogParts> {
         let replica = match self.replica.get() {
             Some(replica) => replica,
@@ -85,7 +85,8 @@ impl RunReader {
         runs.insert(RunId(run.id), chunks);
     }
 
-    /// Reads chunks from these committed copies from now on, unless a later one is known.
+    /// Switches reads of these chunks to their committed copies, unless a later copy is already in
+    /// use.
     pub fn use_copies(&self, copies: &[ChunkAt]) {
         let mut runs = self.runs.write().unwrap_or_else(PoisonError::into_inner);
         for copies in copies.chunk_by(|one, next| one.run == next.run) {
@@ -101,7 +102,7 @@ impl RunReader {
         }
     }
 
-    /// The chunks of these runs that lie before an offset, in the order of the log.
+    /// The chunks of these runs at offsets below `end`, in log order.
     pub fn chunks_before(&self, ids: &[RunId], end: i64) -> Vec<ChunkAt> {
         let runs = self.runs.read().unwrap_or_else(PoisonError::into_inner);
         let mut chunks = Vec::new();
@@ -119,7 +120,7 @@ impl RunReader {
         chunks
     }
 
-    /// Forgets all runs but these, and closes the files before them.
+    /// Forgets all runs except `live`, and closes the log files that precede their first chunk.
     pub fn retain(&self, live: &[RunId]) {
         let mut runs = self.runs.write().unwrap_or_else(PoisonError::into_inner);
         runs.retain(|run, _| live.contains(run));
@@ -129,7 +130,7 @@ impl RunReader {
         }
     }
 
-    /// `None` until all these runs are committed.
+    /// The chunk offsets of these runs; `None` until all of them are committed.
     pub fn places(&self, ids: &[RunId]) -> Option<Vec<RunPlace>> {
         let runs = self.runs.read().unwrap_or_else(PoisonError::into_inner);
         let place = |id: &RunId| {
@@ -146,8 +147,9 @@ impl RunReader {
         ids.iter().filter_map(|id| runs.get(id)?.first_offset).min()
     }
 
-    /// The error with which a task ends after a failed read. The log is first asked for the whole
-    /// batch: if its checksum is wrong, the replica is replaced by a copy of another one.
+    /// Converts a failed read of a run into the task's error. It first reads the whole batch
+    /// through the log, so that a checksum mismatch gets the replica replaced by a copy of another
+    /// one.
     pub async fn failure(&self, error: &RunError) -> JobError {
         let (RunError::Unreadable { run, chunk, .. } | RunError::Damaged { run, chunk, .. }) =
             error
@@ -199,14 +201,15 @@ impl RunReader {
                 known => Ok(known as usize),
             };
             let read = value_at.and_then(|value_at| replica.read(offset, value_at + from, into));
-            // While a compaction reads, the merge task may copy the chunk and cut the log.
+            // Retry if the chunk has moved: while a compaction reads, the merge task may copy the
+            // chunk and delete the original.
             if read.is_ok() || self.with_chunk(run, chunk, |it| it.offset) == Some(offset) {
                 return read;
             }
         }
     }
 
-    /// The position of a chunk in its batch.
+    /// Reads and caches the byte position of a chunk within its batch.
     fn find_value(
         &self,
         replica: &dyn LogParts,

@@ -1,5 +1,5 @@
-//! Appends runs to the internal partition, each on a task of its own: those that the merger has
-//! flushed, those that compactions make, and copies of old chunks.
+//! Appends runs to the internal partition, each on its own task: the merger's flushes, the output
+//! of compactions, and copies of old chunks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,13 @@ use crate::clock::Clock;
 use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};
 
-/// How many chunks (of 256 KiB) of one run may be unanswered at once.
+/// The maximum number of chunk appends (of 256 KiB each) in flight for one run.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// A replica that starts over notifies nobody; only its positions show it.
+/// Polling interval for the replica's positions, since a replica that starts over sends no
+/// notification.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// After this long, the job restarts, and shows that it waits for a replica.
+/// Timeout for the local replica to catch up. The job then restarts, and its status shows why.
 const REPLICA_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The runs that are being written. Dropping this cancels them, and leaves their chunks in the log
@@ -41,7 +42,7 @@ struct Target {
     clock: Clock,
 }
 
-/// Chunks that are committed, and in the replica here.
+/// A finished write, whose chunks are committed and present in the local replica.
 pub struct Written {
     pub bytes: usize,
     pub content: Content,
@@ -88,7 +89,7 @@ impl RunWriter {
         self.copies.spawn(async move { target.copy(chunks).await });
     }
 
-    /// Cancels all but the flushes.
+    /// Cancels the compactions and copies, but not the flushes.
     pub fn cancel_maintenance(&mut self) {
         (self.compactions, self.copies) = (JoinSet::new(), JoinSet::new());
     }
@@ -105,7 +106,7 @@ impl RunWriter {
         !self.flushes.is_empty()
     }
 
-    /// Waits for the next run; for ever if none is being written. The future may be dropped.
+    /// Waits for the next write to finish; never resolves if there is none. It is safe to cancel.
     pub async fn next(&mut self) -> Result<Written, JobError> {
         let ended = tokio::select! {
             biased;
@@ -119,7 +120,8 @@ impl RunWriter {
 }
 
 impl Target {
-    /// Returns the size of the run's batches too.
+    /// Appends the chunks that `next` yields. Returns their offsets and the total size of their
+    /// batches.
     async fn write(
         &self,
         id: RunId,
@@ -173,8 +175,8 @@ impl Target {
         Ok(Written { bytes, content })
     }
 
-    /// Verifies the batch's checksum, or the copy would take the damage of one replica to all.
-    /// `None` if the log was cut, as after a compaction of the chunk's run.
+    /// Reads a chunk to copy it. Verifies the checksum, so that one replica's corruption does not
+    /// spread to all. `None` if the chunk was deleted, as after a compaction of its run.
     async fn read(&self, at: ChunkAt) -> Result<Option<RunChunk>, JobError> {
         let slices = match self.log.read(at.offset, 1).await {
             Ok(read) => read.slices,
@@ -190,8 +192,9 @@ impl Target {
         chunk.map(Some).ok_or_else(missing)
     }
 
-    /// A follower learns of a commit after the writer. The log's end may be that of the leader, so
-    /// it shows what the replica has only once that is current and has caught up.
+    /// Waits until the local replica has `offset`, since a follower may learn of the commit later
+    /// than this writer. `stable_offset` may be the leader's, so the replica must also have caught
+    /// up.
     async fn wait_for_replica(&self, offset: i64) -> Result<(), JobError> {
         let (changed, log) = (Arc::new(Notify::new()), &self.log);
         let waiting = async {

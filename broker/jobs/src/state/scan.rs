@@ -1,5 +1,5 @@
-//! Searches an internal partition from its end for what a job goes on from: a chain of checkpoints,
-//! or else where it began. The head of [`super::internal`] says what a chain is.
+//! Searches an internal partition backwards for the point from which a job resumes: a chain of
+//! checkpoints, or else its start mark. [`super::internal`] describes chains.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,10 +18,11 @@ use crate::partitions::parts::LogParts;
 
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// The search begins so many offsets before the end, and goes back four times as far each time.
+/// The search first covers this many offsets before the log's end, and then four times more per
+/// round.
 const FIRST_DISTANCE: i64 = if cfg!(test) { 16 } else { 256 };
 
-/// The most batches that one call of [`skip`] passes.
+/// The maximum number of batches that one call of [`skip`] skips.
 const SKIPPED_MAX: usize = 1024;
 
 /// A checkpoint that was found in a log.
@@ -33,7 +34,8 @@ pub struct Checkpoint {
     pub offset: i64,
     /// The bytes of its batches in the log.
     pub bytes: usize,
-    /// What lies before it in the log, and before its end.
+    /// The bytes of the scanned range before the checkpoint's first batch, and up to the end of its
+    /// last.
     bytes_before: usize,
     bytes_to_end: usize,
 }
@@ -51,7 +53,7 @@ impl Chain {
         &self.0[self.0.len() - 1]
     }
 
-    /// What lies in the log between the first and the last batch, without the base.
+    /// The log bytes from the chain's first batch to its last, excluding the base's own batches.
     pub fn later_bytes(&self) -> usize {
         let base = self.base();
         let bytes = self.latest().bytes_to_end - base.bytes_before;
@@ -64,33 +66,34 @@ impl Chain {
     }
 }
 
-/// Everything found in an internal partition beside combine's batches.
+/// The start mark and checkpoints that a scan found in an internal partition.
 #[derive(Debug, Clone, Default)]
 pub struct Found {
-    /// The range of offsets that the log had.
+    /// The log's offset range at the time of the scan.
     pub start_offset: i64,
     pub end_offset: i64,
     /// The complete checkpoints that lead to the latest state.
     pub chain: Option<Chain>,
     pub start: Option<StartMark>,
-    /// The state is in a form that this program cannot read.
+    /// Set if the log has state in a format that this release cannot read.
     pub unreadable: Option<Unreadable>,
 }
 
 impl Found {
     /// The start mark of the job: the checkpoint's if there is one, otherwise the log's.
     pub fn start_mark(&self) -> Option<&StartMark> {
-        // The checkpoint holds the mark that counts. A mark that comes later in the log is from a
-        // broker that was behind.
+        // Prefer the checkpoint's mark. A later mark in the log comes from a broker that was
+        // behind.
         let of_checkpoint = self.chain.as_ref().map(|chain| &chain.latest().meta.start);
         of_checkpoint.or(self.start.as_ref())
     }
 }
 
-/// Finds the chain with the latest state in the shortest end of the committed log that has one.
+/// Scans ever longer suffixes of the committed log until one has a complete chain, and returns the
+/// chain with the latest state.
 pub async fn scan(log: &Arc<dyn JobLog>) -> Result<Found, JobError> {
-    // Read the start first, then the end: everything before the start is in a checkpoint that lies
-    // before the end.
+    // Read the start offset before the end offset, so that the checkpoint that covers everything
+    // before `start` lies before `end`.
     let start = log.start_offset();
     let end = log.stable_offset();
     let mut distance = FIRST_DISTANCE;
@@ -104,8 +107,8 @@ pub async fn scan(log: &Arc<dyn JobLog>) -> Result<Found, JobError> {
     }
 }
 
-/// Passes the batches at the start of a range whose heads are `unwanted`, without reading the rest
-/// of them. Returns the offset after them, and their size.
+/// Skips the leading batches of a range that are `unwanted`, reading only their first bytes.
+/// Returns the offset after them, and their total size.
 pub fn skip(
     replica: &dyn LogParts,
     offsets: Range<i64>,
@@ -113,7 +116,7 @@ pub fn skip(
 ) -> (i64, usize) {
     let (mut offset, mut bytes) = (offsets.start, 0);
     for _ in 0..SKIPPED_MAX {
-        // An ordinary read reports what is wrong with a batch.
+        // Stop at an unreadable batch. The normal read path then reports the error.
         let head = (offset < offsets.end).then(|| read_head(&replica.head(offset).ok()?));
         match head.flatten() {
             Some((header, head)) if unwanted(head) && header.next_offset() <= offsets.end => {
@@ -126,7 +129,7 @@ pub fn skip(
     (offset, bytes)
 }
 
-/// The chunks of runs in a range and their size, as far as the heads of its batches can be read.
+/// Lists the run chunks in an offset range, with their total size. Stops at an unreadable batch.
 pub fn run_chunks(replica: &dyn LogParts, offsets: Range<i64>) -> (Vec<ChunkAt>, u64) {
     let (mut offset, mut chunks, mut bytes) = (offsets.start, Vec::new(), 0);
     while offset < offsets.end
@@ -179,10 +182,10 @@ async fn scan_range(
     Ok(collector.finish(end))
 }
 
-/// The most checkpoints that are written at the same time.
+/// The maximum number of interleaved, incomplete checkpoints that a scan tracks.
 const PARTIAL_MAX: usize = 8;
 
-/// Puts checkpoints together while a log is read.
+/// Assembles checkpoints from their batches during a scan.
 #[derive(Default)]
 struct Collector {
     start_offset: i64,
@@ -191,9 +194,9 @@ struct Collector {
     unreadable: Option<Unreadable>,
     /// Checkpoints that are not complete yet, the latest last.
     partial: Vec<Checkpoint>,
-    /// Complete checkpoints, each after the one that it names.
+    /// The complete checkpoints, each after its predecessor.
     complete: Vec<Checkpoint>,
-    /// The id and the state's offset of the checkpoint with the latest state.
+    /// The id and `state_offset` of the checkpoint with the latest state.
     latest: Option<(u64, i64)>,
 }
 
@@ -204,7 +207,7 @@ impl Collector {
         match entry {
             Entry::Partials { .. } | Entry::Fence(_) | Entry::Rules(_) => {}
             Entry::RunChunk | Entry::Foreign => {}
-            // If two brokers begin a job at once, the first mark in the log counts.
+            // If two brokers start a job at once, the first mark in the log wins.
             Entry::Start(start) => drop(self.start.get_or_insert(start)),
             Entry::Unreadable(unreadable) => self.note_unreadable(unreadable),
             Entry::Checkpoint(meta) => {
@@ -247,7 +250,8 @@ impl Collector {
         }
     }
 
-    /// A newer version's state counts for more than an older one's: it is the later one.
+    /// Records unreadable state. State from a newer release takes precedence, since it was written
+    /// later.
     fn note_unreadable(&mut self, unreadable: Unreadable) {
         let known = self.unreadable.as_ref().map(|known| known.error);
         if !matches!(known, Some(LevelError::Newer { .. })) {
@@ -264,11 +268,12 @@ impl Collector {
         } = checkpoint.meta;
         let mut known = self.complete.iter();
         if after.is_some_and(|after| !known.any(|known| known.meta.id == after)) {
-            // The log was cut for another chain, which has a later base.
+            // Ignore a checkpoint without its predecessor: the log was cut for another chain with a
+            // later base.
             return;
         }
-        // The runs, and combine's batches after the state, must be there. If two checkpoints were
-        // written at once, the log may have been cut for the other one.
+        // A checkpoint is usable only if the log still has its runs and combine's later batches. If
+        // two were written concurrently, the log may have been cut for the other one.
         let counts = checkpoint.meta.needed_from() >= self.start_offset
             && self.latest.is_none_or(|(_, latest)| latest <= state_offset);
         if counts {
@@ -292,7 +297,7 @@ impl Collector {
         }
         chain.reverse();
         let chain = (!chain.is_empty()).then_some(Chain(chain));
-        // A state that can be read goes before the remains of an older version.
+        // A readable chain takes precedence over unreadable leftovers of an older release.
         let unreadable = self.unreadable.filter(|unreadable| {
             chain.is_none() || matches!(unreadable.error, LevelError::Newer { .. })
         });

@@ -1,4 +1,4 @@
-//! What an operator should know or do about a job, from its status.
+//! Derives advice for the operator from a job's status.
 
 use streamgauge_config::AGGREGATION_MEMORY_BYTES_MAX;
 use streamgauge_diagnostics::count_text;
@@ -8,10 +8,11 @@ use streamgauge_stream::combine::broadcast::Fallback;
 use super::limits::on_limits;
 use super::{JobState, JobStatus, SourceStatus};
 
-/// Tables above this size are worth a shuffle of the stream, which lets the tasks divide them.
+/// Above this table size, the advice is to shuffle the stream, so that the tasks partition the
+/// table.
 const REPLICATED_BYTES_MAX: usize = if cfg!(test) { 256 << 10 } else { 128 << 20 };
 
-/// The watermarks of healthy partitions differ by up to this.
+/// The maximum watermark skew between partitions that is considered healthy.
 const SPREAD_MS_MAX: u64 = 5_000;
 
 /// Advice in whole sentences, the most urgent first.
@@ -24,7 +25,7 @@ pub fn advice(job: &JobStatus) -> Vec<String> {
     advice
 }
 
-/// The advice on records that are in no result, in the terms of the job's declaration.
+/// Advice on late, unreadable and future records, worded for the job's declaration.
 pub fn on_lost_records(job: &JobStatus, plan: &Plan) -> Vec<String> {
     let mut advice = Vec::from_iter(job.on_late_records(plan));
     let future = streamgauge_diagnostics::on_future_record;
@@ -40,7 +41,7 @@ pub fn on_lost_records(job: &JobStatus, plan: &Plan) -> Vec<String> {
             &job.dead_letter_topic,
         ),
     ] {
-        // SQL has no clause for these topics.
+        // Only YAML can declare these topics; SQL has no clause for them.
         if has_any && topic.is_none() && plan.is_declared_in_yaml() {
             advice.push(format!(
                 "{records} records are only counted; to keep them, declare \
@@ -85,7 +86,7 @@ fn on_sources(job: &JobStatus) -> impl Iterator<Item = String> {
              of idle_timeout."
         )
     });
-    // Some partition is always the last one.
+    // Some partition always has the lowest watermark, so mention it only if the skew is large.
     let watermarks = || {
         job.sources
             .values()
@@ -116,7 +117,7 @@ pub(super) fn on_skipped_windows(first_whole_ms: i64) -> String {
     )
 }
 
-/// The remedy for the job of this topic if it cannot go on from its state.
+/// Advice on how to restart the job of topic `name` if it cannot resume from its state.
 pub(crate) fn reset_advice(name: &str, plan: &Plan) -> String {
     let from = match (&plan.rules, &plan.event_time) {
         // Alert rules cannot be reset.
@@ -144,7 +145,7 @@ pub(super) fn on_replicated_tables(job: &JobStatus, plan: &Plan) -> Option<Strin
     ))
 }
 
-/// The advice for a job that has no copy of the table with this input number.
+/// The advice for a job whose lookup is shuffled, because combine has no copy of table `input`.
 pub(super) fn on_fallback(plan: &Plan, input: usize, cause: Fallback) -> String {
     let topics = plan.source_topics();
     let table = topics.get(input).copied().unwrap_or_default();
@@ -171,7 +172,7 @@ pub(super) fn on_fallback(plan: &Plan, input: usize, cause: Fallback) -> String 
     )
 }
 
-/// The advice on changes that written results have missed, and that are no late records.
+/// The advice on changes that arrived after their results were written, but do not count as late.
 pub(super) fn on_dropped(count: u64, plan: &Plan) -> Option<String> {
     let changes = count_text(count, "change");
     let remedy = format!(

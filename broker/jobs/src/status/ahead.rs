@@ -1,7 +1,9 @@
-//! Decides whether a job drops the current results of its source behind a watermark in the future.
+//! Detects a job that drops its source's current results as late, because its watermark is in the
+//! future.
 //!
-//! Late results alone prove nothing, since a reset of the source's job writes old windows again.
-//! A replay runs through event time faster than the clock; current results keep pace with it.
+//! Late results alone prove nothing, since a reset of the upstream job writes old windows again.
+//! But such a replay advances event time faster than the wall clock, whereas current results keep
+//! pace with it.
 
 use streamgauge_common::blindness::Cause;
 use streamgauge_physical_plan::plan::Plan;
@@ -11,7 +13,7 @@ use super::Blindness;
 /// By how much the delay of late results may vary while they keep pace with the clock.
 const JITTER_MS: u64 = 15_000;
 
-/// What a job knows at one moment.
+/// A sample of a job's clock, watermark and late results.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reading {
     pub wall_ms: i64,
@@ -23,15 +25,16 @@ pub(super) struct Reading {
 
 #[derive(Debug, Default)]
 pub(super) struct WatermarkAhead {
-    /// The first and the last reading of a run of late results with the same delay and watermark.
+    /// The first and the last sample of a streak of late results with the same delay and watermark.
     run: Option<(Reading, Reading)>,
     is_blind: bool,
 }
 
 impl WatermarkAhead {
-    /// Returns the number of results that were dropped in a row, if the job is blind.
+    /// Adds a sample. If the job is blind, returns the number of consecutive results that it
+    /// dropped.
     pub fn note(&mut self, now: Reading) -> Option<u64> {
-        // A watermark that advances has accepted a newer result.
+        // Reset if the watermark has advanced, since the job has then accepted a newer result.
         if self
             .run
             .is_some_and(|(first, _)| now.watermark_ms > first.watermark_ms)
@@ -60,7 +63,7 @@ impl WatermarkAhead {
     }
 }
 
-/// The verdict in words, with its remedy.
+/// Describes the blindness caused by a watermark in the future, with its remedy.
 pub(super) fn blindness(plan: &Plan, dropped: u64) -> Blindness {
     let topic = &plan.topic;
     let remedy = match plan.rules {

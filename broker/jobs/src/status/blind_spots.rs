@@ -1,5 +1,5 @@
-//! Decides where a job is blind although it can read most of its records: in some groups, in the
-//! value of a rule, or because its lookups have all begun to miss.
+//! Detects partial blindness in a job that can read most of its records: some groups lose their
+//! records, a rule's value is missing, or all lookups have started to miss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +15,13 @@ use super::{Blindness, JobStatus};
 const STALLED: &str = "gets only records of past windows (check the clock)";
 const WITHOUT_RESULTS: &str = "cannot use some records, and has no more results";
 
-/// Why a rule cannot see some groups.
+/// Why an alert rule cannot be evaluated for some groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BlindRule {
-    /// It quotes no record.
+    /// The explanation for users. It contains no record data.
     pub reason: String,
-    /// The columns of the first groups, as JSON.
+    /// The key columns of the first few affected groups, as JSON.
     pub groups: Vec<String>,
 }
 
@@ -29,9 +29,9 @@ pub struct BlindRule {
 pub struct BlindSpots {
     /// See `Combiner::blind_groups`.
     pub groups: Option<Vec<BlindGroup>>,
-    /// False if any value may be NULL on purpose. `None` until combine has started.
+    /// False if the job may leave values NULL on purpose. `None` until combine has started.
     pub expects_values: Option<bool>,
-    /// By internal partition, and then by rule.
+    /// The groups that the rules cover, keyed by internal partition and then indexed by rule.
     coverage: BTreeMap<i32, Vec<Coverage>>,
     /// The rules for which some group has had a value.
     with_values: BTreeSet<usize>,
@@ -41,24 +41,25 @@ pub struct BlindSpots {
     has_lost_in_merge: bool,
 }
 
-/// Follows two counters, of attempts and of the misses among them.
+/// Detects streaks of misses from two cumulative counters: attempts and misses.
 #[derive(Debug, Default)]
 struct Misses {
     counted: (u64, u64),
     streak: Streak,
-    /// True once a hit has ended a run.
+    /// True once a hit has ended a streak of misses.
     has_recovered: bool,
 }
 
 impl Misses {
-    /// Returns true if there are new attempts, and all have missed.
+    /// Takes the latest counters. Returns true if there are new attempts, and all of them missed.
     fn note(&mut self, cause: Cause, (attempts, misses): (u64, u64), now_ms: i64) -> bool {
         let before = std::mem::replace(&mut self.counted, (attempts, misses));
         let misses = misses.saturating_sub(before.1);
         let hits = attempts.saturating_sub(before.0).saturating_sub(misses);
         self.has_recovered |= hits > 0 && self.streak.failures > 0;
         if hits > 0 && self.streak.is_blind(cause) {
-            // A run that was reported does not make misses usual.
+            // Discard a streak that was reported as blind, so that it does not raise the normal
+            // miss rate.
             self.streak.failures = 0;
         } else if misses > 0 {
             self.streak.fail(misses, now_ms);
@@ -82,7 +83,8 @@ impl BlindSpots {
         let (lookups, cause) = ((counts.lookups, counts.lookup_misses), Cause::MissedLookups);
         let has_missed = self.lookups.note(cause, lookups, now_ms);
         self.has_lost_in_merge |= has_missed && self.lookups.streak.used_to_succeed(cause);
-        // Other jobs know the groups of their late records, or get them from a reset.
+        // Only jobs that send events flag their late records here. Other jobs know the groups of
+        // their late records, or receive such records because of a reset.
         let late = status.merges.values().map(|merge| merge.late).sum();
         let has_late = self.late.replace(late).is_some_and(|before| before < late);
         self.has_lost_in_merge |= has_late && plan.sends_events() && plan.latest.is_none();
@@ -98,7 +100,7 @@ impl BlindSpots {
         std::mem::take(&mut self.has_lost_in_merge)
     }
 
-    /// A job without tables has no lookups to wait for.
+    /// The health of the job's table lookups. A job without tables is healthy rather than unknown.
     pub(super) fn input_health_of_lookups(&self, plan: &Plan) -> InputHealth {
         let has_tables = || plan.inputs().iter().any(|(_, time)| time.is_none());
         match self.lookups.streak.input_health(Cause::MissedLookups) {
@@ -109,7 +111,8 @@ impl BlindSpots {
         }
     }
 
-    /// True if the lookups may have begun to miss before the job's start, which reset the counts.
+    /// True if the lookups may have been missing since before the job's start, which reset the
+    /// counts.
     pub fn may_still_miss(&self, plan: &Plan) -> bool {
         !self.lookups.has_recovered
             && !self.lookups.streak.used_to_succeed(Cause::MissedLookups)
@@ -129,7 +132,8 @@ impl BlindSpots {
         total
     }
 
-    /// See `Combiner::expect_values`.
+    /// A bit mask of the rules whose columns are expected to have values; see
+    /// `Combiner::expect_values`.
     pub fn expecting_rules(&self) -> u64 {
         let all = u64::MAX * u64::from(self.expects_values == Some(true));
         let rules = self.with_values.iter();
@@ -137,7 +141,8 @@ impl BlindSpots {
         optional.fold(all, |bits, rule| bits & !(1 << rule))
     }
 
-    /// By title. `None` until the rules have restored their state.
+    /// The rules that are blind for some groups, keyed by title. `None` until the rules have
+    /// restored their state.
     pub(super) fn blind_rules(
         &self,
         plan: &Plan,
@@ -197,7 +202,8 @@ impl BlindSpots {
         Blindness::of_all(unreadable, late, text)
     }
 
-    /// A filter may have good reason to pass nothing, so this notifies nobody.
+    /// A warning if `where` has rejected all recent records. That may be intended, so it raises no
+    /// alert.
     pub(super) fn warning(&self) -> Option<Warning> {
         let streak = self.filter.streak;
         streak.is_blind(Cause::LeftOut).then(|| {

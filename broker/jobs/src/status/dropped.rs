@@ -1,6 +1,7 @@
-//! Decides whether a job is blind because its topic cannot take most of its results.
+//! Detects a job that is blind because most of its results are too large for its topic.
 //!
-//! A result stands for any number of records, so dropped results are compared with written ones.
+//! A result can cover any number of records, so dropped results are compared with written results
+//! rather than with records.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +12,14 @@ use super::{Blindness, MergeStatus};
 
 const CAUSE: &str = "dropped results";
 
-/// The recent results of one job.
+/// Tracks how many of a job's recent results were dropped.
 #[derive(Debug, Default)]
 pub(super) struct DroppedResults {
     recent: Recent,
-    /// By internal partition: the results and the dead letters at the last update.
+    /// For each internal partition: the counts of results and dead letters at the last update.
     taken: BTreeMap<i32, (u64, u64)>,
-    /// Dropped results wait here for merge's next status, which has those written along with them.
+    /// Dropped results that are not counted until merge's next status, which has the results
+    /// written with them.
     pending: u64,
     /// The size limit of a result.
     bytes_max: Option<usize>,
@@ -28,7 +30,7 @@ impl DroppedResults {
         self.pending += count;
     }
 
-    /// Results that were dropped under a lower limit say nothing about this one.
+    /// Sets the result size limit. If it rises, forgets the results dropped under the old limit.
     pub fn set_bytes_max(&mut self, bytes_max: usize) {
         let before = self.bytes_max.replace(bytes_max);
         if before.is_some_and(|before| before < bytes_max) {
@@ -36,7 +38,8 @@ impl DroppedResults {
         }
     }
 
-    /// The name of the cause under the present limit. Alerts store it, so it must not change.
+    /// The name of the blindness cause, with the current limit. Alerts store it, so it must not
+    /// change.
     pub fn cause(&self) -> String {
         match self.bytes_max {
             Some(bytes_max) => format!("{CAUSE} (over {bytes_max} bytes)"),
@@ -44,8 +47,9 @@ impl DroppedResults {
         }
     }
 
-    /// The cause that is not ruled out until results are written. A job that is silent while all is
-    /// well may never write one, so another limit must do.
+    /// The blindness cause that remains possible until the job writes results. A job that is silent
+    /// when healthy may never write one, so its cause names the limit, and a new limit rules it
+    /// out.
     pub fn possible_cause(&self, may_be_silent: bool) -> String {
         match may_be_silent {
             true => self.cause(),
@@ -64,7 +68,7 @@ impl DroppedResults {
             let before = match self.taken.insert(*partition, now) {
                 Some(before) => before,
                 None if merge.results == 0 => (0, 0),
-                // The counters begin at the job's creation, so they do not tell what is recent.
+                // Use the first counters only as a baseline: they count from the job's creation.
                 None => {
                     self.pending = 0;
                     now

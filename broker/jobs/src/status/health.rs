@@ -1,4 +1,4 @@
-//! Keeps a job's warnings, and the verdict on whether it is blind, in step with its counters.
+//! Updates a job's warnings from its counters, and decides whether the job is blind.
 
 use std::collections::BTreeMap;
 
@@ -21,19 +21,20 @@ use super::{JobStatus, progress};
 
 /// How often the sample records are examined while records arrive.
 const EXAMINE_INTERVAL_MS: i64 = 1_000;
-/// The same after so many examinations in a row have found nothing. The samples reach back further.
+/// The interval after `HEALTHY_EXAMINATIONS` consecutive examinations without a warning. The
+/// samples cover more than this interval.
 const HEALTHY_INTERVAL_MS: i64 = 5_000;
 const HEALTHY_EXAMINATIONS: u32 = 10;
-/// A rule error is recent until the job has read so many more results.
+/// A rule error counts as recent until the job has read this many further results.
 const RULE_ERROR_RESULTS: u64 = 1_000;
 
-/// Says that most of a job's recent records are in no result.
+/// Details on a blind job: one whose recent records mostly reach no result.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Blindness {
     #[serde(flatten)]
     pub fates: Fates,
-    /// The same in words, with the causes, the largest first.
+    /// `fates` as a message for users, with the most frequent cause first.
     pub text: String,
 }
 
@@ -52,7 +53,7 @@ impl Blindness {
         Blindness { fates, text }
     }
 
-    /// For a run of records that were all lost.
+    /// Describes a streak of records that were all unreadable or late.
     pub(super) fn of_all(unreadable: u64, late: u64, text: String) -> Blindness {
         let fates = Fates {
             records: unreadable + late,
@@ -63,7 +64,7 @@ impl Blindness {
     }
 }
 
-/// What [`Health`] has taken of the job's counters so far.
+/// The values of the job's counters at the last update of [`Health`].
 #[derive(Debug, Clone, Copy, Default)]
 struct Taken {
     rows: u64,
@@ -77,30 +78,33 @@ struct Taken {
 pub(super) struct Health {
     recent: Recent,
     pub dropped: DroppedResults,
-    /// True for alert rules, and once HAVING has left out a result.
+    /// True if a healthy job may write no results: for alert rules, and once HAVING has rejected
+    /// one.
     may_be_silent: bool,
     ahead: WatermarkAhead,
-    /// Its latest verdict.
+    /// The latest result of `ahead`: the number of dropped results, if they make the job blind.
     late_results: Option<u64>,
     pub vanished: VanishedFields,
     pub blind_spots: BlindSpots,
     taken: Taken,
-    /// The unreadable records since the last update. Tombstones are counted apart, since nothing is
-    /// wrong with them.
+    /// The number of unreadable records since the last update. Tombstones are counted separately,
+    /// since they are not errors.
     unreadable: u64,
     tombstones: u64,
-    /// The unreadable records by reason, since no recent record was one. Callers bound the reasons.
+    /// Counts of unreadable records by reason, cleared once no recent record is unreadable. Callers
+    /// limit the number of distinct reasons.
     reasons: BTreeMap<String, u64>,
-    /// The number of rows at the latest rule error. Those that merge replays at its start do not
-    /// count, since the rules may have been mended since.
+    /// The row count at the latest rule error. Errors that merge replays at its start are ignored,
+    /// since the rules may have been fixed since.
     rule_error_at: Option<u64>,
-    /// When the samples were last examined, and at how many rows.
+    /// The time and the row count of the last examination of the samples.
     examined: Option<(i64, u64)>,
     healthy_examinations: u32,
-    /// Merge's conditions at that time. They may change after the last record.
+    /// Merge's conditions at the last examination. They may change even after the last record.
     conditions: Conditions,
     of_records: Vec<Warning>,
-    /// See [`super::recall`]. Stands in until the job has read enough itself.
+    /// The blindness that [`super::recall`] found. It is used until the job has read enough
+    /// records.
     recalled: Option<Blindness>,
     pub has_recalled: bool,
 }
@@ -119,8 +123,8 @@ impl Health {
         *self.reasons.entry(reason.to_owned()).or_default() += count;
     }
 
-    /// True if the samples are to be examined now. A young job is examined whenever its records
-    /// have doubled, so that its first warnings come with its first records.
+    /// True if the samples are due to be examined. A new job is also examined whenever its record
+    /// count has doubled, so that warnings appear from its first records on.
     pub fn is_examination_due(
         &self,
         counters: &CombinerCounters,
@@ -167,7 +171,7 @@ impl Health {
         }
     }
 
-    /// Takes the newest counters, and writes into the status whether the job is blind.
+    /// Takes the latest counters, and updates `input_health` and `blindness` in the status.
     pub fn update(
         &mut self,
         status: &mut JobStatus,
@@ -186,8 +190,9 @@ impl Health {
         self.may_be_silent = plan.rules.is_some() || status.counts().left_out_by_having > 0;
         let mut progress = self.progress(now);
         if reads_results {
-            // A reset of the source's job writes old results again, which its readers had in time.
-            // Behind a watermark in the future, though, they are no sign of recovery.
+            // Ignore late results: a reset of the upstream job rewrites old results that this job
+            // already had in time. If the watermark is in the future, though, they must not count
+            // as a recovery.
             progress.late = 0;
             if watermark_ms <= wall_ms {
                 progress.late_candidates = 0;
@@ -221,11 +226,11 @@ impl Health {
         };
     }
 
-    /// All signals of the job, each with its verdict and its field, if any. The status reports the
-    /// first one that is blind.
+    /// Each possible cause of blindness, with its state and the affected field, if any. The status
+    /// reports the first one that is blind.
     fn signals(&self, plan: &Plan) -> impl Iterator<Item = (Cause, InputHealth, &str)> {
         let (of_records, spots) = (self.recent.input_health(), &self.blind_spots);
-        // While the whole job is blind, its groups are no further cause.
+        // While the whole job is blind, do not report its groups or lookups as further causes.
         let of_part = |input_health| match of_records {
             InputHealth::Blind => InputHealth::Unknown,
             _ => input_health,
@@ -253,7 +258,8 @@ impl Health {
             .chain(fields.map(|(field, input_health)| (Cause::MissingField, input_health, field)))
     }
 
-    /// Alerts store these names, so they must not change.
+    /// Adds the actual and possible causes of blindness to `progress`. Alerts store these names, so
+    /// they must not change.
     pub fn report_causes(&self, progress: &mut progress::Progress, plan: &Plan) {
         for (cause, input_health, field) in
             self.signals(plan).filter(|it| it.1 != InputHealth::Sees)
@@ -279,7 +285,8 @@ impl Health {
     pub fn warnings(&self, status: &JobStatus, plan: &Plan) -> Vec<Warning> {
         let mut warnings = self.of_records.clone();
         warnings.extend(self.vanished.warnings().map(|(warning, _)| warning));
-        // Without positions the job does not run, and its counters may be of another declaration.
+        // Skip the counters if there are no source positions: the job is not running, so they may
+        // belong to another declaration.
         if !status.sources.is_empty() {
             warnings.extend(streamgauge_diagnostics::of_counts(plan, &status.counts()));
             let mut failures = streamgauge_stream::merge::Failures::default();
@@ -299,7 +306,8 @@ impl Health {
             .rule_error_at
             .map(|at| self.taken.rows.saturating_sub(at));
         let names_rules = warnings.iter().any(|it| it.kind == WarningKind::RuleError);
-        // The samples may have missed the result, for instance that of one group in many.
+        // Report a recent rule error even if the samples missed its result, such as one group's
+        // among many.
         if !names_rules && since_error.is_some_and(|results| results < RULE_ERROR_RESULTS) {
             for warning in &mut warnings {
                 if warning.kind == WarningKind::EarlierRuleErrors {
@@ -314,7 +322,7 @@ impl Health {
     fn progress(&mut self, now: Taken) -> Progress {
         let mut before = std::mem::replace(&mut self.taken, now);
         if now.rows < before.rows {
-            // This is a new combiner.
+            // The row count went back, so this is a new combiner, whose counters start at 0.
             (before.rows, before.late_candidates) = (0, 0);
         }
         if now.rule_errors > before.rule_errors && now.rows > 0 {
@@ -331,7 +339,8 @@ impl Health {
 
     fn blindness(&self, status: &JobStatus, plan: &Plan, now_ms: i64) -> Option<Blindness> {
         let fates = self.recent.fates(now_ms);
-        // A record or two are enough for the mark, though not for an alert, if they are all.
+        // If every record so far was lost, mark the job as blind even after one or two. An alert
+        // needs more.
         let has_read_none = status.combine.watermark_ms == i64::MIN
             && fates.records > 0
             && fates.lost() == fates.records;

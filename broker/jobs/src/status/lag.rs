@@ -1,13 +1,13 @@
-//! Measures the lag of a reader in time, whatever the reader waits for.
+//! Measures a reader's lag as a duration, whatever the cause of the lag.
 //!
-//! A reader has a [`Cursor`] in each of its queues. [`Lag`] remembers where the queues ended at
-//! some past instants. The reader is complete up to the last instant whose ends it has passed.
+//! A reader has a [`Cursor`] in each of its queues. [`Lag`] records the queues' ends at some past
+//! instants, as *markers*. The reader is complete up to the last marker whose ends it has passed.
 
 use std::collections::VecDeque;
 
-/// Markers are this part of the lag apart, which is also the error of the measurement.
+/// Markers are 1/`PRECISION` of the lag apart, which is also the error of the measurement.
 const PRECISION: i64 = 16;
-/// Enough for a standstill of years.
+/// The maximum number of markers, which is enough for a stall of years.
 const MARKERS_MAX: usize = 320;
 
 /// A reader's position in a queue, and the queue's end.
@@ -29,13 +29,14 @@ impl Cursor {
 
 #[derive(Debug, Default)]
 pub struct Lag {
-    /// Instants with the ends at that time, the oldest first.
+    /// Past instants, each with the queues' ends at that time, oldest first.
     markers: VecDeque<(i64, Vec<i64>)>,
     complete_at_ms: Option<i64>,
 }
 
 impl Lag {
-    /// `ends_at_ms` is the instant as of which the ends are known, if they are.
+    /// Records the reader's positions. `ends_at_ms` is the time at which the queues' ends were
+    /// valid, if known.
     pub fn note(&mut self, cursors: &[Cursor], ends_at_ms: Option<i64>) {
         self.markers.retain(|(_, ends)| ends.len() == cursors.len());
         let is_at_end = cursors.iter().all(|cursor| cursor.is_at_end());
@@ -43,7 +44,7 @@ impl Lag {
             let ends = cursors.iter().map(|cursor| cursor.end);
             self.markers.push_back((at_ms, ends.collect()));
         }
-        // A queue that has begun anew ends before its old markers.
+        // Clamp to the current end, since a queue that was reset ends before its old markers.
         let is_passed = |(_, ends): &(i64, Vec<i64>)| {
             let mut pairs = cursors.iter().zip(ends);
             pairs.all(|(cursor, end)| cursor.position >= cursor.end.min(*end))
@@ -63,13 +64,13 @@ impl Lag {
         self.markers.len() < MARKERS_MAX && at_ms - newest_ms > (at_ms - oldest_ms) / PRECISION
     }
 
-    /// `None` until the reader has passed the first ends.
+    /// The time up to which the reader has read everything; `None` until it has passed a marker.
     pub fn complete_at_ms(&self) -> Option<i64> {
         self.complete_at_ms
     }
 }
 
-/// Tells when a reader last advanced in a queue, or had nothing to read.
+/// Tracks when a reader last advanced in a queue, or had nothing to read.
 #[derive(Debug, Clone, Copy)]
 pub struct Advance {
     /// The furthest position. A reader that restarts and repeats its work does not advance.

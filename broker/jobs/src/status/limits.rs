@@ -1,4 +1,5 @@
-//! The limits of a job's state as operators see them: how near each one is, and what to do at it.
+//! The limits on a job's state, for its status: how much of each is used, and the remedy at the
+//! limit.
 
 use serde::{Deserialize, Serialize};
 use streamgauge_config::{
@@ -9,7 +10,7 @@ use streamgauge_stream::state::size::StateSize;
 
 use super::{JobStatus, MergeStatus};
 
-/// The share of a limit from which on the job's status warns of it.
+/// The fraction of a limit at which the job's status starts to warn.
 const NEAR: f64 = 0.8;
 
 /// The limits of one internal partition.
@@ -18,11 +19,11 @@ const NEAR: f64 = 0.8;
 pub struct LimitStatus {
     pub state_bytes: Option<usize>,
     pub groups: Option<usize>,
-    /// The setting of the broker that has the state.
+    /// The limit on a partition's state that is configured on the broker holding it.
     pub broker_state_bytes: Option<usize>,
-    /// What the state counts for in the memory budget of the broker's jobs.
+    /// The bytes that the state is charged in the memory budget of the broker's jobs.
     pub memory_bytes: usize,
-    /// How much of that budget the partition may take, given what the other jobs take now.
+    /// How much of the memory budget the partition may use, given the other jobs' current usage.
     pub memory_share_bytes: Option<usize>,
 }
 
@@ -37,11 +38,11 @@ impl LimitStatus {
     }
 }
 
-/// Where the state of an internal partition is.
+/// How an internal partition's state is split between memory and disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StateStorage {
-    /// The cache, and what must stay in memory.
+    /// The size of the cache, plus that of the state that must stay in memory.
     pub memory_bytes: usize,
     /// The size of the runs, and their number.
     pub disk_bytes: usize,
@@ -61,7 +62,7 @@ impl MergeStatus {
         self.storage.map_or(0, |it| it.disk_bytes)
     }
 
-    /// The state that counts for the broker's limit on a partition.
+    /// The bytes of state that count towards the broker's per-partition limit.
     fn pinned_bytes(&self) -> usize {
         match self.storage {
             Some(_) => self.limits.memory_bytes.min(self.state_bytes),
@@ -70,14 +71,14 @@ impl MergeStatus {
     }
 }
 
-/// How much a job uses of a limit at which it would wait.
+/// A job's usage of a limit that pauses the job when it is reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LimitUse {
-    /// The declaration's field, or the broker's setting.
+    /// The name of the limit: a field of the declaration, or a broker setting.
     pub limit: String,
     pub used: u64,
-    /// For the memory budget of all jobs: the share that the other jobs leave.
+    /// The limit's value. For the shared memory budget, the part that the other jobs leave.
     pub max: u64,
 }
 
@@ -94,7 +95,7 @@ impl LimitUse {
 /// How much of a limit the fullest partition takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// The declaration's field, or the broker's setting.
+    /// The name of the limit: a field of the declaration, or a broker setting.
     pub name: &'static str,
     pub partition: i32,
     pub used: usize,
@@ -107,7 +108,7 @@ impl Usage {
     }
 }
 
-/// One entry for each limit that the job has for itself, and for its share of the disk.
+/// The usage of each of the job's own limits, and of its share of the disk.
 pub fn usages(job: &JobStatus) -> impl Iterator<Item = Usage> {
     let usages = [
         fullest(job, Limits::STATE, |merge| {
@@ -141,7 +142,7 @@ pub(crate) fn nearest(job: &JobStatus) -> Option<LimitUse> {
     ))
 }
 
-/// `read` returns what a partition uses, and its limit.
+/// The partition that is closest to limit `name`. `read` returns a partition's usage and limit.
 fn fullest(
     job: &JobStatus,
     name: &'static str,
@@ -159,7 +160,7 @@ fn fullest(
     all.max_by(|one, other| one.share().total_cmp(&other.share()))
 }
 
-/// Advice for a job that runs.
+/// Advice for a running job that is near a limit, or whose declared limit exceeds the broker's.
 pub(crate) fn on_limits(job: &JobStatus) -> impl Iterator<Item = String> {
     let near = usages(job)
         .filter(|usage| usage.share() >= NEAR)
@@ -173,7 +174,7 @@ pub(crate) fn on_limits(job: &JobStatus) -> impl Iterator<Item = String> {
         });
     let capped = job.merges.values().find_map(|merge| {
         let of_broker = merge.limits.broker_state_bytes?;
-        // That setting does not limit state on disk.
+        // Skip partitions with state on disk, which the broker's setting does not limit.
         (merge.pinned_bytes() == merge.state_bytes).then_some(())?;
         (of_broker < merge.limits.state_bytes?).then(|| {
             format!(
@@ -190,7 +191,7 @@ pub(crate) fn on_limits(job: &JobStatus) -> impl Iterator<Item = String> {
 pub(crate) struct BrokerLimits {
     pub of_partition: usize,
     pub of_all_jobs: usize,
-    /// What the task may use of that now.
+    /// The part of `of_all_jobs` that the task may currently use.
     pub share: usize,
     pub disk: DiskUse,
 }
@@ -199,11 +200,11 @@ pub(crate) struct BrokerLimits {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct DiskUse {
     pub bytes: usize,
-    /// The bytes that the replicas of its log may take for that state.
+    /// The disk space that all replicas of the task's log may take for this state.
     pub log_bytes: usize,
-    /// The limit on the logs.
+    /// The broker's disk limit for the internal logs of all jobs.
     pub of_all_jobs: usize,
-    /// The size that the state may have now.
+    /// The size that this task's state may currently have on disk.
     pub share: usize,
 }
 
@@ -223,8 +224,8 @@ impl BrokerLimits {
     }
 }
 
-/// The reason why a job waits at a limit, with the remedy. `pinned_bytes` of its state must stay in
-/// memory.
+/// The status reason for a job that waits at a limit, with the remedy. `pinned_bytes` is the part
+/// of its state that must stay in memory.
 pub(crate) fn full_state(
     internal_partition: i32,
     mut size: StateSize,
@@ -268,7 +269,7 @@ fn full_disk(internal_partition: i32, size: StateSize, disk: DiskUse) -> String 
     )
 }
 
-/// The reason why a task waits that cannot read its runs.
+/// The status reason for a task that cannot read its runs, because its broker has no replica.
 pub(crate) fn no_replica(internal_partition: i32, broker: i32) -> String {
     format!(
         "the state of partition {internal_partition} is on disk, and broker {broker} has no \
@@ -276,7 +277,7 @@ pub(crate) fn no_replica(internal_partition: i32, broker: i32) -> String {
     )
 }
 
-/// The reason why a task waits that cannot compact its runs.
+/// The status reason for a task that lacks the disk space to compact its runs.
 pub(crate) fn no_room(internal_partition: i32, broker: i32, bytes: u64) -> String {
     format!(
         "broker {broker} needs {bytes} bytes of free disk space above its floor to compact the \

@@ -1,9 +1,10 @@
 //! The status of each job, for operators: state and reason, watermarks, lag, counters, and examples
 //! of the records that are in no result.
 //!
-//! [`JobStatus`] is everything about one job, [`JobSummary`] a line about it. Both are also the
-//! JSON that brokers send to each other and to clients. Brokers of two versions may do so: fields
-//! are added and never change their meaning, and a reader ignores those that it does not know.
+//! [`JobStatus`] is the full status of one job, and [`JobSummary`] a one-line summary. Both are
+//! also the JSON that brokers send to each other and to clients. Brokers may run different
+//! releases, so fields are only added and never change their meaning, and readers ignore unknown
+//! fields.
 
 mod advice;
 mod ahead;
@@ -62,14 +63,14 @@ pub use limits::LimitUse;
 #[serde(rename_all = "lowercase")]
 pub enum JobState {
     Running,
-    /// The job has failed for the given reason, and is tried again by itself.
+    /// The job has failed for the given reason, and is retried automatically.
     Restarting,
-    /// Something that the job needs is not there yet; the reason says what.
+    /// The job is waiting for something that it needs, which the reason names.
     #[default]
     Waiting,
-    /// The job has stopped for the given reason, until somebody changes something.
+    /// The job has stopped for the given reason, and needs an operator's action.
     Failed,
-    /// An operator has stopped the job, or a broker that it may have crashed.
+    /// The job was paused by an operator, or by a broker that it may have crashed.
     Paused,
     /// The broker that runs the job does not answer.
     Unknown,
@@ -85,46 +86,46 @@ pub struct JobStatus {
     #[serde(rename = "topic")]
     pub name: String,
     pub source_topic: String,
-    /// The topics of the job's joins. Wherever this status names a partition of the first of them,
-    /// its number is raised by 1,000,000; for the second by 2,000,000, and so on.
+    /// The topics of the job's joins. In this status, partition numbers are offset by 1,000,000 for
+    /// the first joined topic, by 2,000,000 for the second, and so on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub joined_topics: Vec<String>,
     pub late_topic: Option<String>,
     pub dead_letter_topic: Option<String>,
     /// The number of the version that this status is about.
     pub version: u32,
-    /// The version's part in a change or a reset that is under way.
+    /// A description of this version's role in an ongoing change or reset.
     pub handover: Option<String>,
     /// True if the topic may have results of earlier versions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_earlier_results: bool,
-    /// A topic that was deleted or is no longer read, and of which the job may have results.
+    /// A former source topic, deleted or no longer read, from which the job may still have results.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub former_source: Option<String>,
-    /// True if this version has read that topic.
+    /// True if this version has read `former_source`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_read_former_source: bool,
-    /// True unless the version writes the newest results.
+    /// True if this is a secondary version of the job: one that does not write the newest results.
     pub is_aside: bool,
-    /// The versions that run beside this one.
+    /// The job's other versions that are running at the same time.
     pub other_versions: Vec<JobStatus>,
     pub state: JobState,
-    /// Why the job does not run, or why a job that runs cannot end its windows.
+    /// Why the job is not running, or why a running job cannot close its windows.
     pub reason: Option<String>,
-    /// The broker that has reported this, and its clock at that moment.
+    /// The broker that reported this status, and its clock at that moment.
     pub broker: Option<i32>,
     pub reported_at_ms: i64,
     /// How often the job was restarted after a failure.
     pub restarts: u64,
     pub last_failure: Option<Failure>,
-    /// By source partition.
+    /// The status of each source partition, keyed by source id.
     pub sources: BTreeMap<i32, SourceStatus>,
-    /// By internal partition.
+    /// The status of each merge task, keyed by internal partition.
     pub merges: BTreeMap<i32, MergeStatus>,
     pub combine: CombineStatus,
     /// What became of the offsets of all source partitions. `None` while the job does not read.
     pub account: Option<Account>,
-    /// The same by source partition.
+    /// What became of the offsets of each source partition, keyed by source id.
     pub accounts: BTreeMap<i32, Account>,
     /// See [`JobSummary::missed_records`].
     pub missed_records: u64,
@@ -141,16 +142,16 @@ pub struct JobStatus {
     /// True for an alert topic, whose filtered records are events that met no rule.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_rules: bool,
-    /// Whether the job can use its recent records. The alerts of blind rules go by this.
+    /// Whether the job can use its recent records. `RuleBlind` alerts are based on this.
     #[serde(rename = "sight")]
     pub input_health: InputHealth,
     /// Set while most recent records are unreadable or late.
     pub blindness: Option<Blindness>,
-    /// Why the results are probably not what the declaration means, the most serious first.
+    /// Signs that the results are probably not what the user intended, the most serious first.
     pub warnings: Vec<Warning>,
     /// Advice for the operator.
     pub advice: Vec<String>,
-    /// `None` if no broker has reported the job.
+    /// The job's delays and blindness; `None` if no broker has reported the job.
     pub progress: Option<Progress>,
 }
 
@@ -176,7 +177,7 @@ pub struct SourceStatus {
     pub watermark_ms: i64,
     /// True if the partition does not hold back the job's watermark, because it has been quiet.
     pub idle: bool,
-    /// True if the job's watermark waits for this partition, while another one is further.
+    /// True if this partition holds back the job's watermark while another partition is ahead.
     pub holds_back: bool,
     /// False while the partition has no leader, so that it cannot be read.
     pub has_leader: bool,
@@ -196,7 +197,7 @@ pub struct CombineStatus {
     pub rows_out: u64,
     /// Values that `bad_values: null` has made NULL.
     pub bad_values: u64,
-    /// How many of the records other brokers have folded, by broker.
+    /// The number of records that other brokers have pre-aggregated, keyed by broker id.
     pub delegated: BTreeMap<i32, u64>,
     /// The job's watermark: the minimum over the active source partitions.
     #[serde(with = "watermark")]
@@ -211,7 +212,7 @@ pub struct MergeStatus {
     pub broker: Option<i32>,
     #[serde(with = "watermark")]
     pub watermark_ms: i64,
-    /// All windows that are over at this time have been reported, by the watermark or by the clock.
+    /// All windows that end by this time have been emitted, by the watermark or by the wall clock.
     #[serde(with = "watermark")]
     pub reported_to_ms: i64,
     /// Internal records that have not been applied.
@@ -220,7 +221,8 @@ pub struct MergeStatus {
     pub groups: usize,
     /// The size of all state, as if it were in memory.
     pub state_bytes: usize,
-    /// `None` if it is: for windows.
+    /// How the state is split between memory and disk; `None` if it is all in memory, as for
+    /// windows.
     pub storage: Option<limits::StateStorage>,
     pub limits: LimitStatus,
     /// This and the following counters count from the job's creation.
@@ -244,7 +246,7 @@ pub struct LateExample {
     pub watermark_ms: i64,
 }
 
-/// A job in one line.
+/// A one-line summary of a job's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobSummary {
@@ -257,12 +259,12 @@ pub struct JobSummary {
     pub source_topic: String,
     /// Committed source records that have not been read, or wait for merge.
     pub lag: i64,
-    /// True if the broker has not begun to read the source, so that it does not know the lag.
+    /// True if the broker has not started reading the source, so that `lag` is unknown.
     pub lag_unknown: bool,
     /// How far the job's watermark is behind its broker's clock; `None` before the first record.
     pub watermark_delay_ms: Option<i64>,
-    /// True if the job has read all records, and none has come for a while or since it started. The
-    /// watermark then stays where it is, so its age is no delay.
+    /// True if the job has read all records, and none has arrived for a while or since it started.
+    /// The watermark then stands still, so its age does not indicate a delay.
     pub is_quiet: bool,
     /// Results since the job was created.
     pub results: u64,
@@ -270,34 +272,34 @@ pub struct JobSummary {
     pub unreadable: u64,
     /// Late records since the job was created.
     pub late: u64,
-    /// Source records that were gone before the job read them, until somebody accepts the gap or
-    /// resets the job.
+    /// The number of source records that were removed before the job read them. It is cleared when
+    /// an operator accepts the gap or resets the job.
     pub missed_records: u64,
-    /// The limit that the job is nearest to, among those at which it would wait.
+    /// The limit that the job is closest to, among those that would pause it.
     pub limit_use: Option<LimitUse>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub joined_topics: Vec<String>,
     #[serde(rename = "sight")]
     pub input_health: InputHealth,
     pub blindness: Option<Blindness>,
-    /// The serious warnings, without what they quote of records: whoever may list a job need not
-    /// have the right to read its source.
+    /// The serious warnings, without any quoted record data: a user who may list a job may lack
+    /// permission to read its source.
     pub warnings: Vec<Warning>,
     /// See [`JobStatus::progress`].
     pub progress: Option<Progress>,
 }
 
 impl JobStatus {
-    /// The status as this broker reports it now.
+    /// Completes the status with the reporting broker, the current time and the advice.
     pub(super) fn reported(mut self, broker: i32, now_ms: i64) -> JobStatus {
         self.broker = Some(broker);
         self.reported_at_ms = now_ms;
-        // The supervisor may have left advice of its own.
+        // Keep any advice that the supervisor has already added.
         self.advice = [advice(&self), self.advice].concat();
         self
     }
 
-    /// The topic and the partition that a number in this status stands for.
+    /// Resolves a source id in this status to its topic and partition.
     pub fn source(&self, source: i32) -> (&str, i32) {
         let (input, partition) = split_source(source);
         let joined = input
@@ -306,7 +308,7 @@ impl JobStatus {
         (joined.unwrap_or(&self.source_topic), partition)
     }
 
-    /// A source partition for people: with its topic, if the job has several.
+    /// Formats a source partition for display, with its topic if the job reads several.
     pub fn partition_text(&self, source: i32) -> String {
         match (self.source(source), self.joined_topics.is_empty()) {
             ((_, partition), true) => partition.to_string(),
@@ -364,12 +366,13 @@ impl JobStatus {
     /// The advice on late records for a job with this plan.
     pub fn on_late_records(&self, plan: &Plan) -> Option<String> {
         let late: u64 = self.merges.values().map(|merge| merge.late).sum();
-        // A merge task reports its ledger and its counters apart.
+        // Take the greater count, since a merge task reports its ledger and its counters
+        // separately.
         let late = late.max(self.account.map_or(0, |account| account.late));
         streamgauge_diagnostics::on_late_records(plan, late, &self.disorder)
     }
 
-    /// The counters behind the warnings, over all partitions.
+    /// The counters from which warnings are derived, summed over all partitions.
     pub fn counts(&self) -> Counts {
         let counts = Counts {
             results: self.merges.values().map(|merge| merge.results).sum(),
@@ -399,11 +402,12 @@ impl JobStatus {
     }
 }
 
-/// JSON has null for the watermark before the first record: few programs can read `i64::MIN` there.
+/// Serialises the initial watermark, `i64::MIN`, as null, since few JSON parsers can read that
+/// value.
 mod watermark {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    // The signature is serde's.
+    // serde requires this signature.
     #[allow(clippy::trivially_copy_pass_by_ref)]
     pub fn serialize<S: Serializer>(watermark: &i64, serializer: S) -> Result<S::Ok, S::Error> {
         let known = (*watermark != i64::MIN).then_some(*watermark);
@@ -416,11 +420,11 @@ mod watermark {
     }
 }
 
-/// The merge tasks of a job that runs here, for requests that its status does not answer.
+/// Channels to the merge tasks of a local job, for forecast requests.
 #[derive(Debug, Clone)]
 pub(super) struct Askable {
     pub plan: Arc<Plan>,
-    /// By internal partition.
+    /// Indexed by internal partition.
     pub merges: Vec<mpsc::Sender<ForecastRequest>>,
 }
 
@@ -436,20 +440,20 @@ pub struct StatusCell {
 struct Kept {
     /// `status.unreadable` counts the records seen on this broker, including those read twice.
     status: JobStatus,
-    /// The records that the log has not mentioned yet.
+    /// The unreadable and the late records that have not been logged yet.
     unreadable: Reminder,
     late: Reminder,
     askable: Option<Askable>,
     health: Health,
     offset_tracker: OffsetTracker,
     tracker: Tracker,
-    /// The tables of which combine has no copy, by their inputs.
+    /// The tables of which combine has no copy, each as its input number and the cause.
     fallbacks: Vec<(usize, Fallback)>,
-    /// A parallelism that only the next version will have.
+    /// A declared parallelism that takes effect only with the job's next version.
     pending_parallelism: Option<i32>,
     /// The start of the first window that a reset could recompute whole.
     first_whole_ms: Option<i64>,
-    /// The latest reason for which the job has waited for storage, with its cause.
+    /// The latest storage outage that made the job wait, with the status reason for it.
     outage: Option<(Outage, String)>,
 }
 
@@ -500,7 +504,7 @@ impl StatusCell {
                         source: records.latest.partition,
                         example: records.latest.value.as_deref().map(str::as_bytes),
                     };
-                    // The warning of a missing field has the better remedy.
+                    // Omit the remedy if there is a missing-field warning, whose remedy is better.
                     let lacks_field = status
                         .warnings
                         .iter()
@@ -546,7 +550,8 @@ impl StatusCell {
             (progress.latest, progress.account) = (kept.offset_tracker.latest(), status.account);
             progress.filtered = Some(kept.offset_tracker.filtered());
             if plan.is_some_and(|it| it.rules.is_some()) {
-                // Rules ignore the revisions of windows that they have evaluated.
+                // Report no late records for alert rules: they ignore revisions of windows already
+                // evaluated.
                 progress.latest.late = 0;
             }
             progress.overdue_ms = plan.map(|_| progress::overdue_ms(&status));
@@ -599,7 +604,7 @@ impl StatusCell {
         self.change(|kept| kept.outage = Some((outage, reason.to_owned())));
     }
 
-    /// The last outage, if it is still the job's reason.
+    /// The last storage outage, if it is still the reason in the job's status.
     pub(super) fn outage(&self) -> Option<(Outage, String)> {
         self.change(|Kept { status, outage, .. }| {
             (outage.clone()).filter(|(_, reason)| status.reason.as_ref() == Some(reason))
@@ -614,7 +619,7 @@ impl StatusCell {
         self.change(|kept| kept.fallbacks = fallbacks);
     }
 
-    /// Resolves once a merge task has marked other windows since the last call.
+    /// Resolves once the windows that a merge task marks as incomplete may have changed.
     pub(super) async fn marked_more(&self) {
         self.marked_more.notified().await;
     }
@@ -661,7 +666,7 @@ impl StatusCell {
         })
     }
 
-    /// Notes a failure, after which the job has the given state.
+    /// Records a failure and sets `state`. Returns true if the state or the reason has changed.
     pub(super) fn fail(&self, state: JobState, reason: &str, at_ms: i64) -> bool {
         self.update(|status| {
             status.last_failure = Some(Failure {
@@ -682,7 +687,8 @@ impl StatusCell {
         });
     }
 
-    /// Takes the counters of the job's combiner, which begin at 0 with each new combiner.
+    /// Updates the job's warnings and health from its combiner's counters, which restart at 0 with
+    /// each new combiner.
     pub(super) fn note_observed(&self, plan: &Plan, counters: &CombinerCounters) {
         let now_ms = progress_ms();
         let (is_due, conditions) = self.change(|kept| {
@@ -711,12 +717,12 @@ impl StatusCell {
         });
     }
 
-    /// Notes the size from which on results are dropped.
+    /// Records the size limit above which results are dropped.
     pub(super) fn note_result_bytes_max(&self, bytes_max: usize) {
         self.change(|kept| kept.health.dropped.set_bytes_max(bytes_max));
     }
 
-    /// Notes that combine is at work, and how far it has come, if the last sample is old enough.
+    /// Takes a progress sample if one is due, which also shows that combine is still running.
     pub(super) fn note_progress(&self, plan: &Plan, sample: impl FnOnce() -> Sample) {
         let now_ms = progress_ms();
         if self.change(|kept| kept.tracker.wants_sample(now_ms)) {
@@ -725,7 +731,8 @@ impl StatusCell {
         }
     }
 
-    /// Notes that the sources had here all that their leaders had at this steady time.
+    /// Records that the local source logs had everything that their leaders had at `at_ms`, by the
+    /// monotonic clock.
     pub(super) fn note_sources_confirmed(&self, at_ms: i64) {
         self.change(|kept| kept.tracker.confirmed_at_ms = Some(at_ms));
     }
@@ -747,8 +754,8 @@ impl StatusCell {
         });
     }
 
-    /// Forgets the records that an earlier declaration, or an earlier stay of the job on this
-    /// broker, could not use.
+    /// Clears the unreadable and late records seen under an earlier declaration, or during an
+    /// earlier run of the job on this broker.
     pub(super) fn forget_unused_records(&self) {
         self.change(|kept| kept.tracker = Tracker::default());
         self.change(|Kept { status, health, .. }| {
@@ -761,7 +768,7 @@ impl StatusCell {
         });
     }
 
-    /// Warns of records that are in no result, but not more than once a minute.
+    /// Logs a warning about unreadable and late records, at most once a minute.
     pub(super) fn remind(&self, now_ms: i64) {
         let (status, unreadable, late) = self.change(|kept| {
             let unreadable = kept.unreadable.due(now_ms);
@@ -795,9 +802,10 @@ pub(super) type JobKey = (String, u32);
 #[derive(Debug)]
 pub struct StatusRegistry {
     jobs: RwLock<BTreeMap<JobKey, Arc<StatusCell>>>,
-    /// Takes the work that this broker does for jobs of others.
+    /// The queue for requests in which other brokers delegate their jobs' work to this one.
     pub inbox: Inbox,
-    /// How many requests about jobs this broker may pass on to the others at a time.
+    /// Limits the number of concurrent job status requests that this broker forwards to other
+    /// brokers.
     pub(super) forwarded_requests: Semaphore,
 }
 
@@ -832,7 +840,7 @@ impl StatusRegistry {
             .find(|status| !status.is_aside)
     }
 
-    /// The status of each version of that job.
+    /// The status of each version of the job that writes a derived topic.
     pub fn versions(&self, derived_topic: &str) -> Vec<JobStatus> {
         let jobs = self.jobs.read().unwrap_or_else(PoisonError::into_inner);
         let key = |number| (derived_topic.to_owned(), number);
@@ -841,9 +849,9 @@ impl StatusRegistry {
             .collect()
     }
 
-    /// What is usual for a group, by the rule of an alert, in the windows that begin at these
-    /// times. `group` has the group's columns as a JSON object. `None` if the job does not run
-    /// here, the rule does not go by that, or the group is not known.
+    /// An anomaly rule's forecasts for a group, for the windows that start at `starts_ms`. `group`
+    /// has the group's columns as a JSON object. `None` if the job does not run on this broker, the
+    /// rule uses no forecast, or the group is unknown.
     pub async fn usual(
         &self,
         alert_topic: &str,

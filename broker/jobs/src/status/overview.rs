@@ -1,7 +1,7 @@
-//! The jobs of the whole cluster. Every broker has the status of the jobs that it runs. The broker
-//! that a client asks asks the others, so that any broker can answer.
+//! The status of all jobs in the cluster. Each broker has the status only of the jobs that it runs,
+//! so the broker that receives a client's request queries the others.
 //!
-//! Between brokers, a request is the name of a derived topic, or nothing for all jobs. The answer
+//! Between brokers, a request is the name of a derived topic, or empty for all jobs. The response
 //! is a JSON array: of [`JobStatus`] for a topic, otherwise of [`JobSummary`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,15 +21,15 @@ use super::{JobState, JobStatus, JobSummary, StatusRegistry};
 use crate::partitions::broker_cluster::BrokerCluster;
 use crate::partitions::cluster::{DerivedTopic, JobCluster};
 
-/// How long another broker may take to answer.
+/// Timeout for a status request to another broker.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Every job of the cluster, in the order of the topics.
+/// A summary of every job in the cluster, sorted by topic name.
 pub async fn list(node: &Arc<Node>, here: &StatusRegistry) -> Vec<JobSummary> {
     gather(node, here, None).await.0.into_values().collect()
 }
 
-/// The job that makes a derived topic; `None` if the topic is not one.
+/// The status of the job that writes `topic`; `None` if it is not a derived topic.
 pub async fn describe(node: &Arc<Node>, here: &StatusRegistry, topic: &str) -> Option<JobStatus> {
     let (mut jobs, mut other_versions) = gather::<JobStatus>(node, here, Some(topic)).await;
     other_versions.sort_by_key(|status| (status.version, status.state));
@@ -53,7 +53,7 @@ pub fn serve(node: &Node, here: &StatusRegistry, request: &[u8]) -> Bytes {
     Bytes::from(answer.unwrap_or_default())
 }
 
-/// The form in which a job is reported.
+/// The form in which a job is reported: a full status or a summary.
 trait Report: From<JobStatus> + Serialize + DeserializeOwned {
     fn topic(&self) -> &str;
     fn state(&self) -> JobState;
@@ -107,13 +107,15 @@ fn reports<R: Report>(node: &Node, here: &StatusRegistry, topic: Option<&str>) -
         .collect()
 }
 
-/// Returns the jobs, and the versions that run beside them.
+/// Collects reports from all brokers. Returns each job's main version by topic, and the other
+/// versions.
 async fn gather<R: Report>(
     node: &Arc<Node>,
     here: &StatusRegistry,
     topic: Option<&str>,
 ) -> (BTreeMap<String, R>, Vec<R>) {
-    // Peers serve a limited number of requests at a time, most of which are more urgent.
+    // Limit concurrency: peers serve a bounded number of requests at a time, most of them more
+    // urgent.
     let turn = here.forwarded_requests.acquire().await;
     let request = topic.unwrap_or_default().as_bytes();
     let request = ClusterRequest::Jobs(Bytes::copy_from_slice(request));
@@ -131,7 +133,7 @@ async fn gather<R: Report>(
     let mut reported = reports::<R>(node, here, topic);
     let mut answered = BTreeSet::from([node.id()]);
     for (broker, answer) in answers {
-        // A broker that is starting refuses the request.
+        // Ignore failed requests; for example, a broker that is starting refuses them.
         let jobs = answer
             .ok()
             .and_then(|answer| serde_json::from_slice::<Vec<R>>(&answer).ok());
@@ -144,7 +146,7 @@ async fn gather<R: Report>(
     let mut found: BTreeMap<String, R> = BTreeMap::new();
     for job in reported {
         let name = job.topic().to_owned();
-        // While a job moves, two brokers may report it.
+        // While a job moves, two brokers may report it. Keep the report with the better state.
         let is_better = |known: &R| job.state() < known.state();
         if found.get(&name).is_none_or(is_better) {
             found.insert(name, job);
@@ -167,8 +169,8 @@ async fn gather<R: Report>(
     (found, aside)
 }
 
-/// The status of a job that no broker has reported. `leader` is that of the internal topic's first
-/// partition, which is to run the job; the outer `None` means that there is no such topic yet.
+/// The status of a job that no broker has reported. `leader` leads the internal topic's first
+/// partition, and so should run the job. The outer `None` means that this topic does not exist yet.
 fn unreported(
     derived: &DerivedTopic,
     leader: Option<Option<i32>>,

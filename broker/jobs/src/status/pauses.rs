@@ -1,6 +1,6 @@
-//! The pauses of a job's merge tasks, for the job's status. A merge task pauses while its state is
-//! at its limit. It then applies nothing more, so combine soon stops reading too. Nothing is lost,
-//! and nothing restarts. Combine itself pauses while it cannot get a schema or a remote record.
+//! Tracks why a job's tasks are paused, for its status. A merge task pauses while its state is at
+//! its limit, and backpressure soon stops combine too. Nothing is lost, and nothing restarts.
+//! Combine itself pauses while it cannot fetch a schema or a record from the remote store.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,10 +10,10 @@ use streamgauge_process::logging;
 use super::{JobState, StatusCell};
 use crate::partitions::log::Outage;
 
-/// Stands for a partition, after those of the merge tasks.
+/// The key in `Pauses::reasons` for a full disk. It sorts after the merge tasks' partitions.
 const DISK: i32 = i32::MAX - 1;
 
-/// Why merge tasks of a job pause, by internal partition.
+/// The reasons why a job's merge tasks are paused, keyed by internal partition.
 pub struct Pauses {
     topic: String,
     status: Arc<StatusCell>,
@@ -32,7 +32,7 @@ impl Pauses {
         }
     }
 
-    /// Notes that a merge task pauses, or with `None` that it goes on.
+    /// Sets the reason why a merge task is paused, or clears it with `None`.
     pub fn set(&self, internal_partition: i32, reason: Option<String>) {
         let is_known = self
             .reasons
@@ -49,13 +49,13 @@ impl Pauses {
         });
     }
 
-    /// Notes that combine pauses, or with `None` that it goes on.
+    /// Sets the reason why combine is paused, or clears it with `None`.
     pub fn set_of_combine(&self, reason: Option<String>) {
         const NO_PARTITION: i32 = -1;
         self.set(NO_PARTITION, reason);
     }
 
-    /// Notes that combine waits for the remote store, or with `None` that it has read from there.
+    /// Sets the reason while combine waits for the remote store; `None` after a successful read.
     pub(crate) fn set_of_store(&self, reason: Option<String>) {
         const STORE: i32 = -2;
         if let Some(reason) = &reason {
@@ -64,19 +64,18 @@ impl Pauses {
         self.set(STORE, reason);
     }
 
-    /// Notes that the job waits for a link, or with `None` that its mirrors are up to date.
+    /// Sets the reason while the job waits for a link; `None` once its mirrors are up to date.
     pub(crate) fn set_of_link(&self, reason: Option<String>) {
-        // Other reasons come first, since they need an operator.
+        // Use the highest key, so that other reasons are shown first: they need an operator.
         self.set(i32::MAX, reason);
     }
 
-    /// Notes that a full disk has refused the job's last attempt, or with `None` that this one has
-    /// not been refused.
+    /// Sets the reason if the job's last attempt failed on a full disk; `None` if this one has not.
     pub(crate) fn set_of_disk(&self, reason: Option<String>) {
         self.set(DISK, reason);
     }
 
-    /// Notes why the state may be larger than usual. It is shown while a merge task pauses.
+    /// Sets an explanation for unusually large state, which is shown while a merge task is paused.
     pub(crate) fn set_cause_of_state(&self, cause: Option<String>) {
         let earlier = std::mem::replace(&mut *self.cause_of_state(), cause.clone());
         if earlier != cause {
@@ -93,13 +92,13 @@ impl Pauses {
         cause.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows that the job runs, unless a merge task pauses already.
+    /// Sets the job's state to running, unless a task is already paused.
     pub fn show_running(&self) {
         self.show(|_| {});
     }
 
     fn show(&self, change: impl FnOnce(&mut BTreeMap<i32, String>)) {
-        // The lock is held until the status is set, so that the last change is the one that stays.
+        // Hold the lock until the status is set, so that concurrent changes are published in order.
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut reasons);
         match reasons.iter().next() {

@@ -1,9 +1,10 @@
-//! Up to when a job has put its input into results. Alert rules are called blind by this.
+//! Measures the time up to which a job has turned its input into results. This determines whether
+//! alert rules are blind.
 //!
-//! A job is a series of queues: the sources, combine's appends, the internal partitions and merge's
-//! appends. Combine samples them about once a second. If it stops for whatever reason, so do the
-//! samples, and all delays grow with the clock. Event time counts as one more queue, whose end is
-//! the time up to which results are due.
+//! A job is modelled as a series of queues: the sources, combine's appends, the internal partitions
+//! and merge's appends. Combine samples them about once a second. If combine stops for any reason,
+//! so do the samples, and all delays grow with the clock. Event time counts as one more queue,
+//! whose end is the time up to which results are due.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,68 +19,71 @@ pub(crate) use super::lag::Cursor;
 use super::lag::{Advance, Lag};
 
 const SAMPLE_INTERVAL_MS: i64 = 900;
-/// A job whose delay has come down to this has caught up. One whose delay has grown by more than
-/// this and an eighth since it got through its first backlog is not catching up.
+/// A job has caught up once its delay is at most this. It has stopped catching up if its delay has
+/// grown by more than an eighth plus this since it finished its first backlog.
 const CAUGHT_UP_MS: i64 = 15_000;
-/// After a transaction, a job and those downstream get at least this long for its records.
+/// The minimum time that a job and its downstream jobs get to process a transaction's records.
 const WORK_OFF_MS_MIN: i64 = 60_000;
 
-/// How far a job has come. Durations are as of the moment of the report.
+/// A job's delays and blindness. Durations are as of the time of the report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Progress {
-    /// For how long some stage has had work and done none. `None` until the job has begun to read.
+    /// How long some stage has had pending work without progress. `None` until the job starts
+    /// reading.
     pub stalled_ms: Option<i64>,
-    /// The job has processed all that its sources had this long ago.
+    /// The processing lag: the job has processed everything that its sources had this long ago.
     pub delay_ms: i64,
-    /// The job has written all results that were due this long ago.
+    /// The result lag: the job has written all results that were due this long ago.
     pub result_delay_ms: i64,
-    /// The delay that the job's own windows and time settings explain, and the open and recent
-    /// transactions in its sources.
+    /// The delay that is expected from the job's windows and time settings, and from open and
+    /// recent transactions in its sources.
     pub expected_delay_ms: i64,
     /// How far the clock is past the time of the job's next result; 0 if it awaits none.
     pub overdue_ms: Option<i64>,
-    /// True if only records end the job's windows, so that no result is due by the clock.
+    /// True if only records close the job's windows, so that no result is due by the wall clock.
     pub waits_for_records: bool,
     /// True while the job works off the backlog that it found when it started on its broker.
     pub is_catching_up: bool,
-    /// True if no record has arrived since the job started on its broker. Never for rules and
-    /// rollups, whose source is silent between two windows.
+    /// True if no record has arrived since the job started on its broker. Always false for alert
+    /// rules and rollups, whose source is normally silent between windows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_only_backlog: bool,
-    /// What the job is slowest at, in words.
+    /// A message that describes the job's bottleneck; empty if there is none.
     pub bottleneck: String,
     /// The alert rules that do not fit their source, each with the cause.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub skipped_rules: BTreeMap<String, String>,
-    /// The alert rules that fail on all recent results. `None` until there have been enough.
+    /// The alert rules that fail on all recent results. `None` until there are enough results to
+    /// decide.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failing_rules: Option<Vec<String>>,
     /// Why the job is blind, such as `dropped results`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub blind_causes: BTreeSet<String>,
-    /// The causes of blindness that the job has not ruled out since it started on its broker.
-    /// Each stands for all causes that begin with it.
+    /// The causes of blindness that the job has not ruled out since it started on its broker. Each
+    /// entry is a prefix that matches all causes that start with it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub possible_causes: BTreeSet<String>,
-    /// The first groups that have lost all their recent records, as JSON.
+    /// The first few groups whose recent records were all lost, as JSON.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blind_groups: Vec<String>,
-    /// The alert rules that cannot see some groups. `None` until that is known.
+    /// The alert rules that cannot be evaluated for some groups. `None` until that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blind_rules: Option<BTreeMap<String, super::BlindRule>>,
     /// Set if the job has dropped late records in the last hour, and has no topic for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recently_late: Option<super::LateShare>,
-    /// True if the job declares a bound, and so expects a few late records.
+    /// True if the job declares a bound on out-of-orderness or lateness, and so expects a few late
+    /// records.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tolerates_late_records: bool,
-    /// The counts of the hour up to the job's last record.
+    /// The record counts for the hour before the job's last record.
     pub(crate) latest: crate::offset_stats::RecentCounts,
-    /// See [`JobStatus::account`]. A summary has it only here.
+    /// A copy of [`JobStatus::account`], since a job summary has no field for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) account: Option<super::Account>,
-    /// The filtered records in the period of the account.
+    /// The counts of filtered records, for the same period as `account`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) filtered: Option<crate::offset_stats::Filtered>,
     /// [`JobStatus::reason`] with its commands in backticks.
@@ -95,10 +99,11 @@ pub fn unreadable_here(job: &JobStatus) -> u64 {
 }
 
 impl Progress {
-    /// The beginning of the cause for a vanished field. Its name follows in backticks.
+    /// The prefix of the blindness cause for a vanished field. The field's name follows in
+    /// backticks.
     pub const MISSING_FIELD: &str = "missing field ";
 
-    /// Removes what quotes records, for a user who may not read them.
+    /// Removes the group keys, which quote record data, for a user who may not read the records.
     pub fn hide_groups(&mut self) {
         self.blind_groups.clear();
         self.blind_rules
@@ -112,37 +117,38 @@ impl Progress {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MergeProgress {
-    /// The watermark at which there is next something to emit.
+    /// The watermark at which the task next has something to emit.
     pub due_ms: Option<i64>,
     /// The watermark at which a tree next emits final results or drops state. `due_ms` omits those.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) final_ms: Option<i64>,
-    /// Batches of outputs since the task began.
+    /// The number of output batches sent and committed since the task began.
     pub batches_sent: i64,
     pub batches_committed: i64,
-    /// The values in those outputs that could not be computed.
+    /// The values in the task's outputs that could not be computed.
     pub failures: Failures,
     pub conditions: Conditions,
     pub change_faults: ChangeFaults,
-    /// The task's stage, from 0 on.
+    /// The zero-based index of the task's stage.
     pub stage: usize,
-    /// The sum of the source offsets whose records have reached the task and were processed.
+    /// The sum, over all source partitions, of the offsets up to which the task has processed
+    /// records.
     pub source_position: u64,
-    /// The size of the rows that wait for the slower tasks of earlier stages.
+    /// The size of the rows that are buffered until slower tasks of earlier stages catch up.
     pub exchange_bytes: usize,
     /// The size of the lookup tables that the task keeps whole, as if they were in memory.
     pub replicated_table_bytes: usize,
-    /// While the task waits for its keys to expire: the internal offset from which backpressure
-    /// counts. Only later batches can bring the watermark that it waits for.
+    /// Set while the task waits for keys to expire: the internal offset from which backpressure is
+    /// measured, since only later batches can bring the watermark that it needs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub examined_to: Option<i64>,
     /// The size of the closed windows that late records can revise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_bytes: Option<usize>,
-    /// Only the windows that end by this time are final. `None` while none is.
+    /// The floor: only windows that end by this time are final. `None` while no window is final.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub floor_ms: Option<i64>,
-    /// Set while the task waits for combine to raise the floor.
+    /// The floor that the task needs, while it waits for combine to raise it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) wanted_floor_ms: Option<i64>,
 }
@@ -170,48 +176,49 @@ impl MergeProgress {
     }
 }
 
-/// The queues that combine sees.
+/// Combine's sample of the positions and ends of the job's queues.
 #[derive(Debug, Default)]
 pub(crate) struct Sample {
     /// The wall clock.
     pub clock_ms: i64,
-    /// Each up to its last stable offset, and with its high watermark.
+    /// For each source partition: a cursor that ends at the last stable offset, and the high
+    /// watermark.
     pub sources: Vec<(Cursor, i64)>,
     /// How long ago the mirrors among the sources were complete; `None` if one has not been yet.
     pub mirror_age_ms: Option<i64>,
-    /// The same up to the last stable offsets of their sources.
+    /// Like `mirror_age_ms`, but only up to the last stable offsets of the mirrors' sources.
     pub mirror_stable_age_ms: Option<i64>,
     /// For how long the streams have waited for a transaction on the source of a mirrored table.
     pub table_wait_ms: Option<i64>,
-    /// For how long the watermark has waited for the producers of a vanished broker.
+    /// How long the watermark has waited for the producers of a failed broker.
     pub producer_wait_ms: Option<i64>,
-    /// True if combine has just read a part of a time scan of the job's history.
+    /// True if combine has just read part of the job's history for a scan of its event times.
     pub is_scanning_times: bool,
     /// The longest time for which a producer may keep a transaction open.
     pub transaction_ms_max: i64,
     pub appends: Cursor,
-    /// By internal partition.
+    /// A cursor for each internal partition.
     pub merges: Vec<Cursor>,
 }
 
-/// Turns samples into [`Progress`]. Instants are by the steady clock.
+/// Turns samples into [`Progress`]. All instants use the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Tracker {
     pub confirmed_at_ms: Option<i64>,
     pub failing_rules: Option<Vec<String>>,
     /// The instants of the first and of the last sample.
     sampled: Option<(i64, i64)>,
-    /// One for all sources, since a backlog is read in the order of time, and one for each other
-    /// queue.
+    /// When each queue last advanced. All sources share one entry, since a backlog is read in event
+    /// time order.
     advances: Vec<Advance>,
-    /// Up to the high watermarks of the sources.
+    /// The lag behind the sources' high watermarks.
     offsets: Lag,
-    /// Up to their last stable offsets.
+    /// The lag behind the sources' last stable offsets.
     stable_offsets: Lag,
     transactions: Transactions,
     event_time: Lag,
     start: Start,
-    /// The sum of the end offsets of the sources, when it was first known and now.
+    /// The sum of the sources' end offsets: its first known value and its latest.
     source_ends: Option<(i64, i64)>,
     bottleneck: &'static str,
 }
@@ -220,27 +227,28 @@ pub(super) struct Tracker {
 enum Start {
     #[default]
     Backlog,
-    /// The job got through its backlog with this delay, and reads what has come meanwhile.
+    /// The job finished its initial backlog with this delay, and is reading what has arrived since.
     CatchingUp(i64),
     Over,
 }
 
-/// The delay that transactions explain. A producer such as Flink commits only every few minutes.
-/// Its coordinator aborts a transaction at its timeout, so only one that stays open for longer
-/// than any timeout hangs.
+/// Tracks the delay that is expected because of transactions. A producer such as Flink commits only
+/// every few minutes. The coordinator aborts a transaction at its timeout, so only one that stays
+/// open longer than the maximum timeout counts as hung.
 #[derive(Debug, Default)]
 struct Transactions {
-    /// Explained delays, each with the instant at which it expires. A sample adds at most one.
+    /// The expected delays, each with the instant at which it expires. A sample adds at most one.
     allowances: Vec<(i64, i64)>,
 }
 
 impl Transactions {
-    /// Transactions have held back the input for `open_ms`. If they did so before the first sample,
-    /// their age is unknown, and the jobs downstream may have waited for all of `bound_ms`.
+    /// Records that transactions have held back the input for `open_ms`. If they began before the
+    /// first sample, their age is unknown, so downstream jobs may have waited for all of
+    /// `bound_ms`.
     fn note(&mut self, open_ms: i64, is_age_known: bool, bound_ms: i64, now_ms: i64) {
         let open_ms = open_ms.min(bound_ms).max(0);
         let delay_ms = if is_age_known { open_ms } else { bound_ms };
-        // A commit releases all records at once, and the job gets as long again to process them.
+        // A commit releases all records at once, so allow the same time again to process them.
         let expires_ms = now_ms + open_ms.max(WORK_OFF_MS_MIN);
         self.allowances.retain(|&(other_ms, until_ms)| {
             until_ms > now_ms && (other_ms > delay_ms || until_ms > expires_ms)
@@ -278,7 +286,8 @@ impl Tracker {
         inner.extend(exchanges(status).map(|it| (it, "a later stage waits for an earlier one")));
         let inner_cursors = || inner.iter().map(|(cursor, _)| *cursor);
 
-        // An open transaction is no standstill, but the records behind it do wait.
+        // An open transaction does not count as a stall (`read`), but does count as delay
+        // (`written`).
         let mut read = Cursor::default();
         let mut written = Vec::new();
         for (readable, high_watermark) in &sample.sources {
@@ -313,7 +322,7 @@ impl Tracker {
         let complete_at_ms = self.offsets.complete_at_ms();
         let open_ms = stable_at_ms.map_or(0, |at_ms| at_ms - complete_at_ms.unwrap_or(first_ms));
         let is_stale = |at_ms: i64| now_ms - at_ms > CAUGHT_UP_MS;
-        // The wait for producers explains no delay while a partition cannot be read at all.
+        // Do not count the wait for producers as expected delay while a partition is unreadable.
         let are_read = !self.confirmed_at_ms.is_none_or(is_stale);
         let producer_wait_ms = sample.producer_wait_ms.filter(|_| are_read);
         let open_ms = open_ms.max(table_wait_ms.max(producer_wait_ms).unwrap_or(0));
@@ -339,7 +348,7 @@ impl Tracker {
             None => "",
         };
 
-        // A job that waits for a transaction is not working off a backlog.
+        // Use the lag behind the last stable offsets: waiting for a transaction is not a backlog.
         self.start = match (self.start, stable_at_ms.map(|at_ms| now_ms - at_ms)) {
             (start, None) => start,
             (_, Some(..=CAUGHT_UP_MS)) => Start::Over,
@@ -388,7 +397,8 @@ pub(super) fn overdue_ms(status: &JobStatus) -> i64 {
     })
 }
 
-/// All stages as one queue, in source offsets. It shows rows that wait although no log has a lag.
+/// A cursor from the later stages' source position to the first stage's. It reveals rows that wait
+/// in an exchange although no log has a lag.
 fn exchanges(status: &JobStatus) -> Option<Cursor> {
     let positions = |is_later: bool| {
         let all = status.merges.values().map(|merge| merge.progress);
@@ -398,10 +408,11 @@ fn exchanges(status: &JobStatus) -> Option<Cursor> {
     Some(Cursor::new(positions(true).min()?, positions(false).min()?))
 }
 
-/// The event time up to which nothing is left to emit, and that up to which results are due.
+/// Event time as a queue: the position is the time up to which everything has been emitted, and the
+/// end is the time up to which results are due.
 ///
-/// Records may all be hours old, so while they arrive the wall clock is only an upper bound. The
-/// job must then keep up with its fastest partition, and must get past its next window.
+/// Records may all be hours old, so while they arrive, the wall clock is only an upper bound on the
+/// end. The job must then keep up with its fastest partition, and must close its next window.
 fn event_time(plan: &Plan, status: &JobStatus, clock_ms: i64) -> Cursor {
     let merges = status.merges.values();
     let due_ms = merges.filter_map(|merge| merge.progress.due_ms).min();
@@ -417,7 +428,7 @@ fn event_time(plan: &Plan, status: &JobStatus, clock_ms: i64) -> Cursor {
 }
 
 fn expected_delay_ms(plan: &Plan) -> i64 {
-    // The jobs before an alert topic answer for its windows.
+    // Alert rules add no expected delay: the upstream jobs account for the windows.
     if plan.rules.is_some() {
         return 0;
     }

@@ -1,9 +1,9 @@
-//! Restores the warnings of a job after a restart or a move, if its source is silent.
+//! Restores a job's warnings after a restart or a move to another broker, if its source is idle.
 //!
-//! Warnings are kept in memory only. A job that goes on at the end of a silent source would have
-//! none, and look healthy. So its last records are decoded once more, apart from the job. That
-//! finds unreadable records and missing fields, but not which records were late. It marks the job,
-//! and neither raises nor resolves an alert.
+//! Warnings are kept only in memory, so a job that resumes at the end of an idle source would have
+//! none and look healthy. Its last records are therefore decoded again in a dry run. That finds
+//! unreadable records and missing fields, but not late records. It updates the job's status, but
+//! neither raises nor resolves an alert.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use crate::partitions::broker_cluster::BrokerCluster;
 use crate::partitions::cluster::JobCluster;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the sources of one job may take to answer.
+/// Timeout for reading the last records of one job's sources.
 const TIME_MAX: Duration = Duration::from_secs(5);
-/// The bounds of what is read for one job. Records and bytes are for each partition.
+/// Limits on what is read for one job. The record and byte limits are per partition.
 const PARTITIONS_MAX: usize = 64;
 const RECORDS_MAX: i64 = 100;
 const BYTES_MAX: usize = 256 << 10;
@@ -33,7 +33,7 @@ const BYTES_MAX: usize = 256 << 10;
 /// A batch with the number of its source partition.
 type SourceBatch = (i32, BatchHeader, Bytes);
 
-/// Runs until the broker stops.
+/// Periodically restores the warnings of newly started jobs, until the broker stops.
 pub async fn run(node: Arc<Node>, statuses: Arc<StatusRegistry>) {
     let cluster = BrokerCluster::new(Arc::clone(&node));
     let looking = async {
@@ -51,7 +51,7 @@ pub async fn run(node: Arc<Node>, statuses: Arc<StatusRegistry>) {
     }
 }
 
-/// Does nothing unless the job has just started, and has had nothing to read.
+/// Restores one job's warnings, if it has just started and has had nothing to read.
 async fn recall(cluster: &dyn JobCluster, cell: &StatusCell) {
     let due = cell.change(|kept| {
         let has_started = kept.status.state == JobState::Running && !kept.status.sources.is_empty();
@@ -71,7 +71,8 @@ async fn recall(cluster: &dyn JobCluster, cell: &StatusCell) {
     let examining = blocking::run(move || examine(&plan, status, batches));
     if let Ok(Some((blindness, warnings))) = examining.await {
         cell.change(|kept| {
-            // Otherwise the declaration has changed meanwhile.
+            // The flag is cleared if the declaration has changed meanwhile; the result is then
+            // stale.
             if kept.health.has_recalled {
                 kept.health.note_recalled(blindness, warnings);
             }
@@ -79,7 +80,7 @@ async fn recall(cluster: &dyn JobCluster, cell: &StatusCell) {
     }
 }
 
-/// The batches before the job's position in each partition that can be read.
+/// Reads the last batches before the job's position in each readable source partition.
 async fn last_batches(cluster: &dyn JobCluster, status: &JobStatus) -> Vec<SourceBatch> {
     let mut batches = Vec::new();
     let sources = status.sources.iter();
@@ -104,8 +105,8 @@ async fn last_batches(cluster: &dyn JobCluster, status: &JobStatus) -> Vec<Sourc
     batches
 }
 
-/// Assesses the batches in the order of their times. `None` if they cannot be decoded apart from
-/// the job.
+/// Runs the batches through a dry run in timestamp order, and returns the resulting blindness and
+/// warnings. `None` if they cannot be decoded outside the job.
 fn examine(
     plan: &Plan,
     mut status: JobStatus,
@@ -118,7 +119,8 @@ fn examine(
     let mut health = Health::default();
     let mut times = BTreeMap::new();
     for (source, header, _) in &mut batches {
-        // The batches of a partition stay in their order, whatever their senders' clocks say.
+        // Make each partition's timestamps monotonic, so that the sort keeps its batches in offset
+        // order.
         let time_ms = times.entry(*source).or_insert(0);
         *time_ms = header.max_timestamp.min(now_ms).max(*time_ms);
         header.max_timestamp = *time_ms;
@@ -138,7 +140,7 @@ fn examine(
     health.update(&mut status, plan, dry_run.counters(), i64::MAX);
     let mut warnings =
         streamgauge_diagnostics::of_records(plan, &dry_run.conclude().ok()?.counters);
-    // A few records say nothing about a filter for rare ones.
+    // Drop this warning: a selective filter may well reject all of so few records.
     warnings.retain(|warning| warning.kind != WarningKind::AllLeftOutByWhere);
     Some((status.blindness, warnings))
 }

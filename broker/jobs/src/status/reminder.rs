@@ -1,5 +1,5 @@
-//! Decides when the log says that records are in no result: at once for the first ones, then at
-//! most once a minute, with everything since the last time.
+//! Rate-limits the log warnings about records that reach no result. The first is logged at once,
+//! and later ones at most once a minute, each covering everything since the previous one.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -8,7 +8,7 @@ const INTERVAL_MS: u64 = 60_000;
 
 use streamgauge_physical_plan::events::split_source;
 
-/// The records that the log has not mentioned yet.
+/// The records that have not been logged yet.
 #[derive(Debug, Default)]
 pub struct Reminder {
     pending: BTreeMap<String, Pending>,
@@ -22,7 +22,7 @@ struct Pending {
     latest: (i32, i64),
 }
 
-/// What the log is to say.
+/// The contents of one log warning.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reminding {
     pub count: u64,
@@ -42,9 +42,10 @@ impl Reminder {
         }
     }
 
-    /// Takes what is to be said now; `None` if there is nothing, or if it is too early.
+    /// Takes the pending warning; `None` if there is none, or if the last one was too recent.
     pub fn due(&mut self, now_ms: i64) -> Option<Reminding> {
-        // A clock that was set back must not silence the log for long.
+        // Use the absolute difference, so that setting the clock back cannot suppress warnings for
+        // long.
         let is_early = |last: i64| now_ms.abs_diff(last) < INTERVAL_MS;
         if self.pending.is_empty() || self.reminded_at_ms.is_some_and(is_early) {
             return None;
@@ -62,7 +63,7 @@ impl Reminder {
                 "; "
             };
             let (source, offset) = latest;
-            // The result of a window has no source record.
+            // A window's result has no source record, so there is no offset to show.
             if offset < 0 {
                 let _ = write!(reminding.reasons, "{separator}{reason} ({count})");
                 continue;

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use streamgauge_physical_plan::alert::Forecast;
 use tokio::sync::{mpsc, oneshot};
 
-/// The first byte of a response to another broker.
+/// The status byte that starts a response to another broker.
 pub const DONE: u8 = 0;
 const FAILED: u8 = 1;
 
-/// A request about what is usual for a group; see `Merger::forecast_at`.
+/// A request for an anomaly rule's forecasts for a group; see `Merger::forecast_at`.
 pub struct ForecastRequest {
     pub group: Vec<u8>,
     pub alert: String,
@@ -20,12 +20,12 @@ pub struct ForecastRequest {
 
 type Letter = (Bytes, oneshot::Sender<Result<Vec<u8>, String>>);
 
-/// Passes requests from the threads of connections to those of jobs.
+/// Passes requests from connection threads to job threads.
 #[derive(Debug, Default)]
 pub struct Inbox(Mutex<Option<mpsc::Sender<Letter>>>);
 
 impl Inbox {
-    /// From now on, requests go to the returned receiver.
+    /// Creates the request queue. All later requests go to the returned receiver.
     pub(crate) fn open(&self, queued_max: usize) -> mpsc::Receiver<Letter> {
         let (sender, letters) = mpsc::channel(queued_max);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);

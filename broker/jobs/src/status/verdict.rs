@@ -1,4 +1,4 @@
-//! Sums a job up in one line, which the commands and the web UI all show.
+//! Summarises a job's health in one line, for the CLI and the web UI.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use streamgauge_diagnostics::WarningKind;
 use super::{Account, JobState, JobStatus, JobSummary};
 use crate::offset_stats::{Filtered, RecentCounts};
 
-/// `Display` gives a line such as `healthy: 5 s behind, 0.1 % unreadable`.
+/// A job's health summary. `Display` gives a line such as `healthy: 5 s behind, 0.1 % unreadable`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     /// `healthy`, `degraded`, `failing`, `no results`, `no new results`, or the state of a job
@@ -18,7 +18,7 @@ pub struct Verdict {
     pub health: String,
     /// The problems, the largest first, and then the other facts.
     pub details: Vec<String>,
-    /// The remedy for this problem, with its commands in backticks.
+    /// The remedy for the problem, if there is one, with its commands in backticks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub help: Option<String>,
 }
@@ -31,7 +31,7 @@ pub(crate) const PAUSED: &str = "it is paused";
 const COMMAND: &str = "`streamgauge ";
 
 impl Verdict {
-    /// `is_behind` is true if the job's declaration does not explain its delay.
+    /// Summarises a job. `is_behind` is true if its delay exceeds what its declaration explains.
     pub fn of(job: &JobSummary, behind_ms: Option<i64>, is_behind: bool) -> Verdict {
         let progress = job.progress.as_ref();
         let losses = losses(progress.map(|it| it.latest).unwrap_or_default());
@@ -49,7 +49,8 @@ impl Verdict {
             help,
         };
         let mut problems = Vec::from_iter(cause.filter(|it| it != PAUSED));
-        // A filter that finds nothing is often what its author hopes for.
+        // A filter that matches nothing is often intended, so its warning does not count as a
+        // problem.
         let (of_filters, warnings): (Vec<_>, Vec<_>) = job.warnings.iter().partition(|it| {
             matches!(
                 it.kind,
@@ -88,7 +89,7 @@ impl Verdict {
         verdict(health, [first, facts].concat())
     }
 
-    /// Adds a problem that the job itself cannot know.
+    /// Adds a problem that was detected outside the job.
     pub fn add(&mut self, problem: Message) {
         if self.is_healthy() {
             DEGRADED.clone_into(&mut self.health);
@@ -113,7 +114,8 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// The remedy in a reason begins with the clause of its first command.
+/// Splits a reason into its cause and its remedy, which starts at the clause with the first
+/// command.
 fn split_help(reason: &str) -> (String, Option<String>) {
     let before = reason.split_once(COMMAND);
     if let Some((cause, _)) = before.and_then(|(it, _)| it.rsplit_once("; ")) {
@@ -124,8 +126,8 @@ fn split_help(reason: &str) -> (String, Option<String>) {
     (text, help)
 }
 
-/// Removes the backticks of commands. Scripts take commands from a job's reason and its advice,
-/// and add their own options.
+/// Removes the backticks around commands, because scripts extract commands from a job's reason and
+/// advice, and append their own options.
 pub(super) fn unmark_commands(text: &mut String) {
     while let Some((before, after)) = text.split_once(COMMAND) {
         *text = format!("{before}streamgauge {}", after.replacen('`', "", 1));
@@ -144,7 +146,7 @@ fn help_with_losses(job: &JobSummary, losses: &[(Share, &str)]) -> Option<String
         .then(|| format!("follow the advice on late records in `streamgauge job describe {topic}`"))
 }
 
-/// The largest first.
+/// The shares of unreadable and of late records, the largest first.
 fn losses(counts: RecentCounts) -> Vec<(Share, &'static str)> {
     let RecentCounts {
         records,
@@ -155,7 +157,8 @@ fn losses(counts: RecentCounts) -> Vec<(Share, &'static str)> {
         invalid,
     } = counts;
     let of_all = Share::new(unreadable + failed, records + filtered + unreadable);
-    // A selective filter must not dilute the loss of the records that it keeps.
+    // Also compute the share among the records that pass the filter, so that a selective filter
+    // does not dilute it.
     let of_kept = Share::new(invalid + failed, records + invalid).filter(|it| !it.is_minor());
     let unreadable = of_all.filter(|it| !it.is_minor()).or(of_kept).or(of_all);
     let shares = [

@@ -1,4 +1,4 @@
-//! What the tests of this crate share with those of the crates above it.
+//! Test utilities that this crate shares with the crates that depend on it.
 
 pub mod memory;
 #[path = "../../../../protocol/fuzz/src/random.rs"]

@@ -17,7 +17,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const LINKS_MAX: usize = 100;
 
 pub fn load(path: &Path) -> Result<LinkConfigs, String> {
-    // Text that is pasted from a web page has no-break spaces.
+    // Replace no-break spaces, which text pasted from a web page often has.
     let text = read_text(path)?.replace('\u{a0}', " ");
     let mut parser = Parser {
         path,
@@ -81,7 +81,8 @@ impl Parser<'_> {
                 false => Err("is defined twice".to_owned()),
             };
             if let Err(reason) = outcome {
-                // A pasted line of a properties file may have a password behind its name.
+                // Show only the part before `=`, since a line pasted from a properties file may
+                // have a password.
                 let name = key.text.split('=').next().unwrap_or_default();
                 self.errors
                     .push(format!("{file}:{}: {name}: {reason}", key.line));
@@ -218,7 +219,7 @@ fn read_security(
 ) -> Result<(), String> {
     let text = read_text(path)?;
     text.hash(hasher);
-    // Certificates and tokens are renewed in place.
+    // Hash the referenced files too, since certificates and tokens are renewed in place.
     for property in properties::parse(&text) {
         let store = property
             .name

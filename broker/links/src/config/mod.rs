@@ -23,21 +23,21 @@ pub struct LinkConfig {
     pub(crate) bootstrap_servers: String,
     pub(crate) security: ClientSecurity,
     pub(crate) mirror: Vec<MirrorRule>,
-    /// The source topics that no rule applies to.
+    /// Patterns for the source topics that are never mirrored, even if a rule matches them.
     pub(crate) exclude: Vec<Pattern>,
-    /// Precedes the names of new mirrors.
+    /// The prefix for the topic names of new mirrors.
     pub(crate) prefix: String,
     pub(crate) groups: Vec<Pattern>,
     pub(crate) export: BTreeSet<String>,
     pub(crate) notify: Vec<String>,
     pub(crate) alert_after: Option<Duration>,
     pub(crate) warnings: Vec<String>,
-    /// Changes with the link's fields, and with the files that they name.
+    /// A hash of the link's fields and of the files that they name, for detecting changes.
     pub(crate) digest: u64,
     pub(crate) connector: Option<Arc<dyn Connector>>,
 }
 
-/// Reaches a source without sockets, as the simulator needs it.
+/// Connects to a source cluster without sockets, for the simulator.
 pub trait Connector: std::fmt::Debug + Send + Sync {
     fn connect(&self, address: &str) -> Arc<dyn Transport>;
 }
@@ -51,7 +51,7 @@ pub(crate) struct MirrorRule {
     pub configs: ConfigMap,
 }
 
-/// A regular expression for a whole name.
+/// A regular expression that must match a whole name.
 #[derive(Debug)]
 pub(crate) struct Pattern {
     pub text: String,
@@ -84,7 +84,7 @@ impl LinkConfig {
         self.connector = Some(connector);
     }
 
-    /// The rule by which a source topic is mirrored.
+    /// The first mirror rule that matches a source topic; `None` for an excluded or reserved topic.
     pub(crate) fn rule_for(&self, topic: &str) -> Option<&MirrorRule> {
         let is_reserved = |name: &str| {
             name.starts_with("__") || name == SCHEMAS_TOPIC || self.export.contains(name)
@@ -111,7 +111,8 @@ impl LinkConfig {
     }
 }
 
-/// Reads files, so it blocks. The error has a line for each validation error.
+/// Loads the configured links, with blocking file I/O. The error has a line for each validation
+/// error.
 pub fn load(config: &BrokerConfig) -> Result<LinkConfigs, String> {
     let mut links = match config.links_file() {
         Some(path) => file::load(&path)?,
@@ -162,7 +163,7 @@ fn patterns(texts: Vec<&str>) -> Result<Vec<Pattern>, String> {
     texts.into_iter().map(Pattern::new).collect()
 }
 
-/// Drops a listener's name before an address, as Kafka's clients do.
+/// Validates and joins bootstrap addresses. Strips any listener name, as Kafka's clients do.
 fn addresses(mut servers: Vec<&str>) -> Result<String, String> {
     if servers.iter().any(|server| server.contains('@')) {
         return Err("a login belongs in the file that command.config names".to_owned());

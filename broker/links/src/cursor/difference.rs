@@ -6,10 +6,11 @@ use streamgauge_protocol::batch::{
 };
 use streamgauge_protocol::memory::Wait;
 
-/// The first offset at which both batches have a record, and these differ. Batches are decompressed
-/// only if one side has rewritten its own.
+/// The first offset at which the two batches have different records. The batches are decompressed
+/// only if one side has rewritten its batch.
 pub(super) fn first_difference(source: &Bytes, local: &Bytes) -> Result<Option<i64>, ReadError> {
-    // The checksums differ, because a mirror removes the producer from the header.
+    // Compare header fields instead of checksums, which differ because a mirror removes the
+    // producer.
     let meaning = |batch: &Bytes| {
         BatchHeader::parse(batch).map(|it| {
             let times = (it.timestamp_type(), it.base_timestamp, it.max_timestamp);
@@ -21,7 +22,7 @@ pub(super) fn first_difference(source: &Bytes, local: &Bytes) -> Result<Option<i
     {
         return Ok(None);
     }
-    // The response holds memory, so this must not wait for more.
+    // Never wait for working memory here, since the response already holds some.
     let mut sources = Pieces::open(source, Wait::Never)?;
     let mut locals = Pieces::open(local, Wait::Never)?;
     let (mut source, mut local) = (sources.next().transpose()?, locals.next().transpose()?);

@@ -1,11 +1,11 @@
 //! The position of a mirror in its source partition. Turns fetch responses into batches that
 //! continue the local log, without I/O.
 //!
-//! A log has no holes, so [`Padding`] takes the offsets of markers, of aborted records and of those
-//! that compaction or retention has removed.
+//! The local log cannot have holes, so [`Padding`] fills the offsets of markers, of aborted
+//! records, and of records that compaction or retention has removed.
 //!
-//! A source may lose its last records and give their offsets to others. So a cursor copies nothing
-//! before its [`Verification`] has passed, and starts another one at any sign of such a loss.
+//! A source may lose its last records and reuse their offsets. So a cursor copies nothing before
+//! its [`Verification`] has passed, and starts a new one at any sign of such a loss.
 
 mod difference;
 #[cfg(test)]
@@ -29,9 +29,9 @@ use difference::first_difference;
 pub use verification::LocalBatches;
 use verification::Verification;
 
-/// Larger batches do not fit the queues between brokers.
+/// The maximum size of a mirrored batch. Larger ones do not fit in the queues between brokers.
 const BATCH_BYTES_MAX: usize = 30 << 20;
-/// Bounds the padding, which takes a segment for every 2^31 offsets.
+/// The maximum source offset. It bounds the padding, which takes a segment for every 2^31 offsets.
 const OFFSET_MAX: i64 = 1 << 44;
 
 /// After an error, the cursor must not be used again.
@@ -68,11 +68,11 @@ impl From<ReadError> for CursorError {
 }
 
 pub struct Cursor {
-    /// One of the two logs has nothing below this offset.
+    /// Where verification stops: either the source or the mirror has no records below this offset.
     start_offset: i64,
     next_offset: i64,
     verification: Option<Verification>,
-    /// The mirror's end at the last verification. It may lie inside a batch of the source.
+    /// The mirror's end offset at the last verification. It may lie inside a batch of the source.
     verified_to: i64,
     /// True if the next fetch only tests whether the source's log reaches `next_offset`.
     is_probing: bool,
@@ -98,8 +98,8 @@ impl Cursor {
         }
     }
 
-    /// Call this if the source may have gone back since the last fetch. A verification that is
-    /// under way continues, or a long one could never end.
+    /// Starts a new verification, for when the source may have been truncated since the last fetch.
+    /// One that is in progress continues, since a long one might otherwise never finish.
     pub fn verify_again(&mut self) {
         if !self.is_resuming() {
             *self = Cursor::new(self.start_offset..self.next_offset);
@@ -110,7 +110,7 @@ impl Cursor {
         self.next_offset
     }
 
-    /// True while responses must go to [`Cursor::resume`].
+    /// True during a verification, when responses must be passed to [`Cursor::resume`].
     pub fn is_resuming(&self) -> bool {
         self.verification.is_some()
     }
@@ -134,7 +134,8 @@ impl Cursor {
         })
     }
 
-    /// Takes the response to a `read_committed` fetch at [`Cursor::fetch_offset`].
+    /// Turns the response to a `read_committed` fetch at [`Cursor::fetch_offset`] into the batches
+    /// to append.
     pub fn take(&mut self, data: &PartitionData) -> Result<Vec<Bytes>, CursorError> {
         let source = self.valid_batches(data)?;
         let is_cut_anew = self.next_offset > self.verified_to
@@ -163,7 +164,8 @@ impl Cursor {
         {
             self.verification = None;
         }
-        // The high watermark of a new leader may trail its log's end.
+        // A new leader's high watermark may trail its log's end, so probe whether the log reaches
+        // our end.
         self.is_probing = self.is_resuming() && data.high_watermark < self.next_offset;
         match continues_mirror {
             true => self.copy(data, source),
@@ -171,19 +173,20 @@ impl Cursor {
         }
     }
 
-    /// The batches before the first one that is cut off or invalid.
+    /// The response's batches up to the first one that is truncated or invalid.
     fn valid_batches(&self, data: &PartitionData) -> Result<Vec<Fetched>, CursorError> {
         let mut aborted = Aborted::new(data.aborted_transactions.clone().unwrap_or_default());
         let mut valid = Vec::new();
         for batch in BatchIter::new(data.records.clone().unwrap_or_default()) {
             let checked = match batch {
-                // Brokers cut a response at its byte limit.
+                // A truncated last batch is normal: brokers cut a response at its byte limit.
                 Err(BatchError::Truncated { needed, .. }) if needed <= BATCH_BYTES_MAX => break,
                 Err(error) => Err(error.into()),
                 Ok((_, batch)) => check(&batch).map(|header| (header, batch)),
             };
             let (header, batch) = match checked {
-                // The next fetch begins with this batch, and fails.
+                // Return the valid batches first. The next fetch starts at this batch, and reports
+                // the error.
                 Err(_) if !valid.is_empty() => break,
                 checked => checked?,
             };
@@ -228,11 +231,13 @@ impl Cursor {
             }
             let batch = match self.next_offset - header.base_offset {
                 0 => fetched.batch,
-                // DeleteRecords can move a log's start into a batch.
+                // Copy only the batch's suffix: DeleteRecords can move a log's start into the
+                // middle of a batch.
                 skipped => suffix(Pieces::open(&fetched.batch, Wait::Never)?, skipped as i32)?,
             };
             if BatchHeader::parse(&batch)?.records_count == 0 {
-                // The source may be a mirror itself.
+                // Preserve the cause if the empty batch is padding, since the source may be a
+                // mirror itself.
                 let padding = Padding::of(&header).unwrap_or(Cause::Compaction.into());
                 self.pad(&mut batches, header.next_offset(), padding)?;
                 continue;
@@ -243,7 +248,8 @@ impl Cursor {
         Ok(batches)
     }
 
-    /// Takes the start and the end of the source's log after OFFSET_OUT_OF_RANGE.
+    /// Handles OFFSET_OUT_OF_RANGE, given the source's start and end offsets. Returns the padding
+    /// for the offsets that the source has deleted.
     pub fn out_of_range(&mut self, start: i64, end: i64) -> Result<Vec<Bytes>, CursorError> {
         if (0..self.next_offset).contains(&end) {
             return Err(CursorError::Diverged(format!(
@@ -262,14 +268,16 @@ impl Cursor {
         Ok(padding)
     }
 
-    /// The padding for the offsets below the start of the source, or of the mirror.
+    /// Advances to `start`, the source's or the mirror's start offset, and returns the padding up
+    /// to it.
     pub fn skip_to(&mut self, start: i64) -> Result<Vec<Bytes>, CursorError> {
         let mut batches = Vec::new();
         self.pad(&mut batches, start, Cause::Deletion.into())?;
         Ok(batches)
     }
 
-    /// Adds padding up to `offset`. It extends the last of the batches if that has the same cause.
+    /// Adds padding up to `offset`, merged into the last batch if that is padding with the same
+    /// cause.
     fn pad(
         &mut self,
         batches: &mut Vec<Bytes>,
@@ -313,7 +321,8 @@ fn aborted_by(header: &BatchHeader, aborted: &mut BTreeSet<(i64, i64)>) -> Optio
     Some(ended.1)
 }
 
-/// Checks all that the log relies on. Compaction leaves fewer records than offsets.
+/// Validates everything in a batch that the local log relies on. It may have fewer records than
+/// offsets, because of compaction.
 fn check(batch: &Bytes) -> Result<BatchHeader, CursorError> {
     let header = BatchHeader::parse(batch)?;
     let problem = if parse_verified(batch).is_err() {
@@ -338,8 +347,8 @@ fn check(batch: &Bytes) -> Result<BatchHeader, CursorError> {
     )))
 }
 
-/// Compares the offsets that both batches have. Compaction may have removed any record on either
-/// side. `visible` is `None` for a marker or an aborted batch.
+/// Fails if a local batch and a source batch differ at an offset that both have. Compaction may
+/// have removed any record on either side. `visible` is `None` for a marker or an aborted batch.
 fn compare(
     (local_header, local): &(BatchHeader, Bytes),
     header: &BatchHeader,

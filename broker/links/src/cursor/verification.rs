@@ -1,11 +1,12 @@
 //! Compares the end of a mirror with its source, which may have lost records and reused offsets.
 //!
-//! A record that both logs have at the same offset shows that they agree up to it. So the
-//! comparison covers a window that ends at the mirror's end, and doubles until it has such a record
-//! or reaches the start of either log. It then grows once more, to the beginning of the
-//! transactions that are aborted in it on either side, since a lost marker changes earlier records.
+//! If both logs have the same record at an offset, they agree up to that offset. So the comparison
+//! covers a window of offsets that ends at the mirror's end. The window doubles until it has such a
+//! record or reaches the start of either log. It then grows once more, to the first offset of any
+//! transaction that either side aborts in it, since a lost marker affects earlier records.
 //!
-//! Where the mirror has no record and the source has a committed one, the [`Cause`] decides.
+//! If the source has a committed record where the mirror has none, the padding's [`Cause`]
+//! determines whether the logs have diverged.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -20,14 +21,16 @@ use super::{CursorError, Fetched, compare};
 use crate::padding::{Cause, Padding};
 
 const FIRST_WINDOW_OFFSETS: i64 = 8;
-/// Further missing keys are not followed. One that stays missing is enough to stop the mirror.
+/// The maximum number of missing keys to track. One that stays missing is enough to stop the
+/// mirror.
 const MISSING_KEYS_MAX: usize = 1_000;
 
-/// A part of the mirror's log, from the offset of the fetch on.
+/// The batches of the mirror's own log, starting at the fetch offset.
 #[derive(Default)]
 pub struct LocalBatches {
     pub batches: Vec<(BatchHeader, Bytes)>,
-    /// Where the part ends. Compaction has removed the offsets below that no batch covers.
+    /// The end of the range that was read. Earlier offsets that no batch covers were removed by
+    /// compaction.
     pub next_offset: i64,
     pub log_start_offset: i64,
     pub compacted_to: i64,
@@ -42,11 +45,12 @@ impl LocalBatches {
         rest.take_while(move |(it, _)| it.base_offset < offsets.end)
     }
 
-    /// `None` inside a batch with records.
+    /// Why the mirror has no record at `offset`; `None` if it lies inside a batch with records.
     fn cause_at(&self, offset: i64) -> Option<Cause> {
         let header = self.overlapping(offset..offset + 1).next().map(|it| &it.0);
         match header.and_then(Padding::of) {
-            // Compaction makes a batch without timestamps look like padding.
+            // Below `compacted_to`, padding without a cause may really be a compacted batch without
+            // timestamps.
             Some(it) if it.cause != Cause::Unknown || offset >= self.compacted_to => Some(it.cause),
             _ if header.is_some_and(|it| it.records_count > 0) => None,
             _ => Some(Cause::Compaction),
@@ -60,19 +64,22 @@ pub struct Verification {
     floor: i64,
     next_offset: i64,
     has_match: bool,
-    /// Where the aborted transactions of the window begin; `None` once it has grown to there.
+    /// The first offset of the window's aborted transactions; `None` once the window has grown to
+    /// it.
     aborted_from: Option<i64>,
-    /// A record after the last match, where the mirror has padding without a cause.
+    /// The offset of a source record after the last match, where the mirror has padding without a
+    /// cause.
     conflict: Option<i64>,
-    /// The records after the last match that only compaction could have removed, by the hash of
-    /// their key. A later record with that key, also one past the window, confirms the removal.
+    /// The offsets of source records after the last match that the mirror can lack only through
+    /// compaction, by key hash. A later record with the key, even past the window, confirms that.
     missing: HashMap<u64, i64>,
-    /// A missing record that is fetched again, as the source may have compacted it meanwhile.
+    /// The offset of a missing record that is fetched again, in case the source has compacted it
+    /// since.
     suspect: Option<i64>,
 }
 
 impl Verification {
-    /// `None` if there are no offsets to compare.
+    /// Starts a verification of a mirror that has these offsets; `None` if there are none.
     pub fn of(offsets: Range<i64>) -> Option<Verification> {
         let from = offsets.start.max(offsets.end - FIRST_WINDOW_OFFSETS);
         (!offsets.is_empty()).then(|| Verification {
@@ -91,7 +98,8 @@ impl Verification {
         self.next_offset
     }
 
-    /// Returns true once the source is known to continue the mirror.
+    /// Compares a fetch response with the local batches. Returns true once the source is known to
+    /// continue the mirror.
     pub(super) fn take(
         &mut self,
         data: &PartitionData,
@@ -140,7 +148,8 @@ impl Verification {
         let overlapping = local.overlapping(offsets.clone());
         for ours in overlapping.filter(|(it, _)| it.records_count > 0) {
             compare(ours, header, source.is_visible.then_some(&source.batch))?;
-            // Compaction keeps the last offset of a batch. Some services cut batches anew.
+            // Batches match if their last offsets agree, which compaction preserves. Two
+            // uncompacted batches need only overlap, since some services rebatch records.
             let is_whole = |it: &BatchHeader| it.records_count > it.last_offset_delta;
             let is_same = header.last_offset() == ours.0.last_offset();
             if has_records && (is_same || is_whole(header) && is_whole(&ours.0)) {
@@ -153,7 +162,7 @@ impl Verification {
         if !has_records || offsets.is_empty() || is_past_window {
             return Ok(());
         }
-        // The response holds memory, so this must not wait for more.
+        // Never wait for working memory here, since the response already holds some.
         for piece in Pieces::open(&source.batch, Wait::Never)? {
             for record in piece?.iter().map_while(Result::ok) {
                 if offsets.contains(&record.offset) {
@@ -164,7 +173,7 @@ impl Verification {
         Ok(())
     }
 
-    /// Takes a committed record of the source that is in no batch that has matched.
+    /// Checks a committed source record that lies outside all matched batches.
     fn take_missing(
         &mut self,
         record: &RecordRef<'_>,

@@ -1,4 +1,4 @@
-//! One attempt to promote mirrors. It waits once, however many there are.
+//! One attempt to promote mirrors. All its mirrors share a single quiet period.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,20 +22,21 @@ use crate::link::{Copies, Error, Link, Links, Mirrored, change_mirror};
 use crate::offsets::{self, Copied};
 use crate::topic_configs::{self, Layers, Phase};
 
-/// How long the source's end and its groups' offsets must stand still.
+/// How long the source's end offsets and its groups' offsets must stay unchanged.
 const QUIET_TIME: Duration = Duration::from_secs(2);
-/// How long a stopped mirror's end must stand still. Its fetchers notice the stop in this time.
+/// How long a stopped mirror's end offsets must stay unchanged. Its fetchers notice the stop within
+/// this time.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
-/// Less than the request timeout of clients.
+/// The time limit of an attempt, which is less than the request timeout of clients.
 pub const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(22);
-/// The part of an attempt in which the source must answer, without and with `force`.
+/// The time limit for observing the source within an attempt, without and with `force`.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(17);
 const FORCED_SOURCE_TIME_MAX: Duration = Duration::from_secs(8);
-/// The promotions that wait for the metadata log at the same time.
+/// The maximum number of promotions that are written to the metadata log concurrently.
 const WRITES_MAX: usize = 32;
 const OUT_OF_TIME: &str = "this cluster has not finished the promotion in time";
 
-/// Why a mirror cannot be compared with its source, however long one waits.
+/// The reason why a mirror cannot be compared with its source, if waiting would not help.
 pub fn obstacle(links: &Links, Mirrored { mirror, .. }: &Mirrored) -> Option<String> {
     let name = &mirror.link;
     match &mirror.state {
@@ -57,10 +58,10 @@ pub struct Attempt<'a> {
     pub deadline: Instant,
 }
 
-/// A mirror on its way through an attempt.
+/// The state of one mirror during a promotion attempt.
 pub struct Candidate {
     pub mirrored: Mirrored,
-    /// The error says why the mirror cannot be compared with its source.
+    /// What was read from both clusters, or why the mirror cannot be compared with its source.
     observed: Result<Observed, String>,
     pub comparison: Comparison,
     /// The end offsets to promote the mirror at; `None` while it may not be promoted.
@@ -69,7 +70,8 @@ pub struct Candidate {
 }
 
 impl Attempt<'_> {
-    /// Promotes those mirrors of one link that are ready. Also returns warnings.
+    /// Promotes the mirrors of link `name` that are ready. Returns each mirror's outcome, and
+    /// warnings.
     pub async fn run(&self, name: &str, mirrors: Vec<Mirrored>) -> (Vec<Candidate>, Vec<String>) {
         let link = self.links.get(name);
         let link = link.as_deref();
@@ -86,7 +88,8 @@ impl Attempt<'_> {
             unsettled = settled.unwrap_or_else(|_| Err(OUT_OF_TIME.into())).err();
         }
         for candidate in &mut candidates {
-            // The link may have followed a config in the meantime.
+            // Reload the mirror's metadata, since the link may have updated its configs in the
+            // meantime.
             let before = &candidate.mirrored.topic;
             let now = Mirrored::named(self.node, &before.name);
             if let Some(now) = now.filter(|it| it.topic.topic_id == before.topic_id) {
@@ -105,7 +108,8 @@ impl Attempt<'_> {
         if self.is_dry_run {
             return (candidates, warnings);
         }
-        // The periodic copy must not commit older offsets after these.
+        // Hold the lock until the promotion is done, so that the periodic copy cannot commit older
+        // offsets.
         let mut copies = None;
         if let Some(link) = link.filter(|_| candidates.iter().any(|it| it.observed.is_ok())) {
             let copies = copies.insert(link.copies.lock().await);
@@ -162,9 +166,9 @@ impl Attempt<'_> {
         (candidates, warnings)
     }
 
-    /// Stops the mirrors and waits until their ends stand still, since a forced promotion must
-    /// record where the source's records end and those of local producers begin. Returns the last
-    /// reason why a mirror has no ends.
+    /// Stops the mirrors and waits until their end offsets stop moving, since a forced promotion
+    /// must record where the source's records end and those of local producers begin. Returns the
+    /// last error if some mirror's end offsets are unavailable.
     async fn stop_copying(&self, candidates: &mut [Candidate]) -> Result<(), Error> {
         let mut local = self.links.connect_locally().await?;
         let topics = Vec::from_iter(candidates.iter().map(|it| Arc::clone(&it.mirrored.topic)));
@@ -226,7 +230,8 @@ impl Attempt<'_> {
                          replicas may differ: {reason}"
                     )),
                     Some(_) => found.losses.push(reason.clone()),
-                    // Nobody may take this report for a clean one.
+                    // Report this as a loss, so that the dry run cannot be mistaken for a clean
+                    // one.
                     None if self.is_dry_run => found.losses.push(format!(
                         "unknown, since it could not be compared with its source: {reason}"
                     )),

@@ -13,17 +13,19 @@ use crate::topic_configs::{self, Layers, Phase, Plan, limit};
 /// How a mirror differs from its source.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
-    /// Records or positions that a promotion would lose. Only a forced one goes on.
+    /// Records or positions that a promotion would lose. Only a forced promotion proceeds despite
+    /// them.
     pub losses: Vec<String>,
-    /// What ends when the clients have stopped and the link has caught up.
+    /// Conditions that block the promotion until the clients have stopped and the link has caught
+    /// up.
     pub waiting_for: Vec<String>,
-    /// What the promotion takes from the source.
+    /// The configs and other changes that the promotion adopts from the source.
     pub changes: Vec<String>,
-    /// What stays different.
+    /// The differences that remain after the promotion.
     pub differences: Vec<String>,
 }
 
-/// What was seen of a topic on both clusters.
+/// The observed state of a topic on both clusters.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
     pub source: Log,
@@ -38,7 +40,7 @@ pub struct Facts {
     pub groups: Vec<Group>,
 }
 
-/// Offsets by partition.
+/// A topic's start and end offsets, indexed by partition.
 #[derive(Debug, Clone, Default)]
 pub struct Log {
     pub starts: Vec<i64>,
@@ -50,7 +52,7 @@ pub struct Log {
 pub struct Replicas {
     pub source: usize,
     pub here: usize,
-    /// The running brokers of this cluster.
+    /// The number of running brokers in this cluster.
     pub brokers: usize,
     pub is_set_by_link: bool,
 }
@@ -60,10 +62,11 @@ pub struct Replicas {
 pub struct Group {
     pub name: String,
     pub kind: GroupKind,
-    /// On the source, a member may read the topic, or the offsets have moved in the quiet time.
+    /// True if a member on the source may read the topic, or if its offsets moved in the quiet
+    /// time.
     pub is_reading: bool,
     pub has_members_here: bool,
-    /// It is a share group on only one of the clusters.
+    /// True if the group is a share group on only one of the clusters.
     pub has_other_type_here: bool,
     pub source: BTreeMap<i32, CommittedOffset>,
     pub here: BTreeMap<i32, (CommittedOffset, Origin)>,
@@ -71,13 +74,13 @@ pub struct Group {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum GroupKind {
-    /// The link's `groups` match it.
+    /// The group matches the link's `groups`, so its offsets are copied.
     #[default]
     Copied,
     Unmatched,
-    /// A share group that the link's `groups` match. Its offsets are start offsets.
+    /// A share group that matches the link's `groups`. Its offsets are start offsets.
     Share,
-    /// The operator has said that it need not move.
+    /// The operator has excluded the group from the promotion with `--ignore-group`.
     Ignored,
 }
 
@@ -85,7 +88,7 @@ pub enum GroupKind {
 pub struct Comparison {
     pub findings: Findings,
     pub configs: Plan,
-    /// The replicas that each partition has at least after the promotion.
+    /// The minimum number of replicas per partition after the promotion.
     pub replicas: usize,
     /// The offsets to commit here, with their group and partition.
     pub commits: Vec<(String, i32, CommittedOffset)>,
@@ -151,7 +154,8 @@ impl Comparison {
         }));
     }
 
-    /// Equal ends prove nothing: the source may have lost records, and grown to the same end.
+    /// Makes the promotion wait for unverified partitions. Equal end offsets prove nothing: the
+    /// source may have lost records, and then grown to the same end.
     fn verification(&mut self, facts: &Facts) {
         let unverified = first_of(&facts.unverified, |index| {
             format!(
@@ -190,7 +194,8 @@ impl Comparison {
         };
         let deleted = missing().filter(|it| !is_skipped(it));
         list.extend(first_of(deleted, |it| only_there(it, cause)));
-        // A new mirror is at offset 0 until it has moved to its first offset.
+        // Use at least the mirror's first offset, since a new mirror starts at 0 until it has moved
+        // there.
         let kept = pairs().filter(|(index, here, there)| {
             let first = offset_of(&facts.first_offsets, *index).unwrap_or(0);
             first.max(*here) < *there
@@ -400,7 +405,8 @@ fn pairs<'a>(here: &'a [i64], source: &'a [i64]) -> impl Iterator<Item = (i32, i
     all.map(|(index, (here, there))| (index, *here, *there))
 }
 
-/// One message for all partitions, so that a report does not grow with their number.
+/// Builds one message from the first partition and the total count, so that a report does not grow
+/// with the number of partitions.
 fn first_of<T>(
     partitions: impl IntoIterator<Item = T>,
     message: impl FnOnce(T) -> String,

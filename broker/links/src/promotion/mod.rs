@@ -1,4 +1,5 @@
-//! Makes mirrors ordinary topics, once they equal their sources or their differences are named.
+//! Promotes mirrors to ordinary topics, once they equal their sources or their differences are
+//! reported.
 //!
 //! An `attempt` reads both clusters (`observe`), compares each mirror with its source (`compare`),
 //! commits the groups' offsets, and then promotes the mirrors that are ready.
@@ -28,11 +29,11 @@ pub use compare::Findings;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PromotionRequest {
-    /// Names of mirrors, or patterns. What is a valid topic name is no pattern.
+    /// Names or patterns of mirrors. A valid topic name is never treated as a pattern.
     pub topics: Vec<String>,
     pub force: bool,
     pub dry_run: bool,
-    /// Patterns of the groups whose positions need not move.
+    /// Patterns for the groups whose offsets need not be copied.
     pub ignore_groups: Vec<String>,
 }
 
@@ -40,7 +41,7 @@ pub struct PromotionRequest {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct PromotionReport {
     pub topics: Vec<TopicPromotion>,
-    /// What concerns a whole link.
+    /// Warnings that concern a whole link rather than one topic.
     pub warnings: Vec<String>,
 }
 
@@ -91,7 +92,8 @@ pub async fn promote(
     })
 }
 
-/// Makes one attempt, on the controller. Fails if a name or a pattern is wrong.
+/// Makes one promotion attempt, on the controller. Fails if a name or pattern is invalid or matches
+/// no mirror.
 pub async fn promote_all(
     node: &Arc<Node>,
     links: &Links,
@@ -138,12 +140,13 @@ pub async fn promote_all(
     Ok(report)
 }
 
-/// The mirrors that the names and patterns stand for, in their order and each once.
+/// The mirrors that match the names and patterns, in that order and without duplicates.
 fn select(node: &Node, topics: &[String]) -> Result<Vec<Mirrored>, String> {
     let (mut all, mut selected) = (Mirrored::all(node), Vec::new());
     all.sort_by(|one, other| one.topic.name.cmp(&other.topic.name));
     for text in topics {
-        // As a pattern, a mistyped `orders.eu` would promote `orders-eu`.
+        // Match a valid topic name literally: as a pattern, a mistyped `orders.eu` would promote
+        // `orders-eu`.
         let found = match check_topic_name(text) {
             Ok(()) => Vec::from_iter(Mirrored::named(node, text)),
             Err(_) => {

@@ -18,16 +18,16 @@ use crate::link::{Error, Link, Links, Mirrored, count, topics_by_name};
 use crate::offsets::{Offsets, Origin, has_offsets, is_copied, is_moved, is_share, origin};
 use crate::status::verified_since;
 
-/// Each group takes a few round trips, so many groups are spread over several connections.
+/// Groups are read over up to this many connections, since each takes a few round trips.
 const CONNECTIONS_MAX: usize = 8;
 const CONNECTION_GROUPS_MIN: usize = 16;
 const LISTING_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// What one attempt has seen.
+/// What one promotion attempt has read from both clusters.
 pub struct Observation {
-    /// In the order of the mirrors.
+    /// The outcome for each mirror, in the order of the mirrors.
     pub topics: Vec<Result<Observed, Error>>,
-    /// The groups that could not be checked.
+    /// Warnings about the groups that could not be checked.
     pub warnings: Vec<String>,
 }
 
@@ -56,7 +56,7 @@ struct LocalGroup {
     last_copies: Offsets,
 }
 
-/// Looks at the source before and after `quiet_time`, to see whether its clients have stopped.
+/// Reads both clusters. The source is read before and after `quiet_time`, to detect active clients.
 pub async fn observe(
     links: &Links,
     link: &Link,
@@ -79,12 +79,13 @@ pub async fn observe(
     warnings.extend(unlisted);
     let local_groups = local_groups(link, &mut local, &groups).await?;
     let mut configs = source.describe_configs_of(&names).await?;
-    // A forced promotion has no quiet time in which a fetch could be expected.
+    // Skip this check for a forced promotion, which has no quiet time in which to expect a fetch.
     let verified = match quiet_time.is_zero() {
         true => None,
         false => Some(verified_since(&link.node, links, quiet_since).await),
     };
-    // In this order, offsets that move in between cannot look like a loss.
+    // Read the local offsets before the source's, so that concurrent changes cannot look like a
+    // loss.
     let mut local_starts = local
         .list_offsets_of(&local_names, EARLIEST_TIMESTAMP)
         .await?;
@@ -152,7 +153,7 @@ pub fn take<T>(all: &mut ByTopic<T>, topic: &str) -> Result<T, ClientError> {
 
 fn replicas(link: &Link, mirrored: &Mirrored, found: &MetadataResponseTopic) -> Replicas {
     let (node, topic) = (&link.node, &mirrored.topic);
-    // A partition that is being moved lists more replicas than it will have.
+    // Take the minimum, since a partition that is being reassigned lists extra replicas.
     let source = found.partitions.iter().map(|it| it.replica_nodes.len());
     let here = (0..count(&topic.partitions)).map(|index| topic.target(index).1.len());
     let rule = link.config.rule_for(mirrored.source_name());
@@ -164,7 +165,7 @@ fn replicas(link: &Link, mirrored: &Mirrored, found: &MetadataResponseTopic) -> 
     }
 }
 
-/// The part of a group that concerns one mirror, if there is any.
+/// A group's state for one mirror's topic; `None` if the group does not read that topic.
 fn reader(
     link: &Link,
     mirrored: &Mirrored,
@@ -187,9 +188,11 @@ fn reader(
         true => GroupKind::Share,
         false => GroupKind::Copied,
     };
-    // Kafka also reports no start offset if it cannot read the state.
+    // Having state counts as reading: Kafka also omits the start offset if it cannot read the
+    // state.
     let has_state = source.is_some_and(|it| it.with_state.contains(topic));
-    // Consumers that assign their own partitions are no members.
+    // Also check for moving offsets, since consumers that assign their own partitions are not
+    // members.
     let is_reading = [earlier, source]
         .iter()
         .flatten()
@@ -229,7 +232,8 @@ fn of_topic<'a>(
     offsets.range(TopicPartition::new(topic, 0)..=TopicPartition::new(topic, i32::MAX))
 }
 
-/// A link that copies no groups need not be able to list them, and gets a warning instead.
+/// Lists the source's groups. For a link that copies no groups, a permanent error becomes a
+/// warning.
 async fn list_groups(
     link: &Link,
     source: &mut Client,
@@ -243,7 +247,7 @@ async fn list_groups(
     }
 }
 
-/// Retries while a coordinator loads its groups.
+/// Lists a cluster's groups, retrying while a coordinator is loading them.
 async fn list_patiently(client: &mut Client) -> Result<Vec<ListedGroup>, ClientError> {
     let mut retry = Retry::within(LISTING_TIME_MAX);
     loop {
@@ -254,7 +258,8 @@ async fn list_patiently(client: &mut Client) -> Result<Vec<ListedGroup>, ClientE
     }
 }
 
-/// Returns a warning for each group that the link neither copies nor can describe.
+/// Reads the `listed` groups from the source. Also returns a warning for each group that the link
+/// neither copies nor can describe.
 async fn source_groups(
     link: &Link,
     listed: &[ListedGroup],
@@ -299,13 +304,14 @@ async fn read_group(
     if is_share(listed) {
         return read_share_group(source, name).await;
     }
-    // An export's group holds offsets of the exporting cluster, and reads nothing.
+    // Skip an export's group: it holds offsets of the exporting cluster, and reads nothing.
     if !has_offsets(listed) || name.starts_with("streamgauge-export-") {
         return Ok(group);
     }
     let has_members = match (&*listed.state, &*listed.protocol_type) {
         ("Empty", _) => false,
-        // Only an API of their own describes these groups (KIP-1071).
+        // Assume that a streams group has members, since describing it needs a separate API
+        // (KIP-1071).
         (_, "streams") => true,
         _ => {
             let members = source.describe_group(name).await?.members;
@@ -314,7 +320,7 @@ async fn read_group(
             !members.is_empty()
         }
     };
-    // Only a group without members is sure to end its transactions.
+    // Require stable offsets only for a group without members, whose transactions are sure to end.
     let is_stable = !has_members && link.config.copies_group(name);
     group.committed = source.fetch_offsets(name, is_stable).await?;
     if has_members && group.read.is_empty() {
@@ -323,7 +329,8 @@ async fn read_group(
     Ok(group)
 }
 
-/// The members come first: once there are none, the start offsets stand still.
+/// Reads a share group's members and then its start offsets, which cannot move once it has no
+/// members.
 async fn read_share_group(source: &mut Client, name: &str) -> Result<SourceGroup, ClientError> {
     let described = source.describe_share_group(name).await?;
     let members = described.map_or_else(Vec::new, |it| it.members);
@@ -350,7 +357,7 @@ fn start_offsets(offsets: BTreeMap<TopicPartition, ShareOffset>) -> Offsets {
     started.collect()
 }
 
-/// The groups here that the source has too, or that the link copies.
+/// Reads the local groups that also exist on the source, or that the link copies.
 async fn local_groups(
     link: &Link,
     local: &mut Client,

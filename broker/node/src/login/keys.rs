@@ -15,7 +15,7 @@ use streamgauge_transport::tls::{Renewing, Trust};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-/// A token with an unknown key has the keys fetched again, but not more often than this.
+/// The minimum interval between fetches of the keys, which a token with an unknown key triggers.
 const FETCH_PAUSE: Duration = Duration::from_secs(2);
 const FETCH_RETRY: Duration = Duration::from_secs(30);
 const FETCH_TIME_MAX: Duration = Duration::from_secs(10);
@@ -36,14 +36,14 @@ enum Source {
 
 #[derive(Default)]
 struct Fetched {
-    /// The last keys that could be fetched.
+    /// The keys from the last successful fetch.
     keys: KeySet,
     has_failed: bool,
 }
 
 impl TokenKeys {
-    /// A file must be readable now. A web server that is down does not keep the broker from
-    /// starting.
+    /// Loads the keys from a file, which must be readable, or starts fetching them from a web
+    /// server in the background, so that an outage does not keep the broker from starting.
     pub fn new(config: &TokenConfig) -> Result<Self, String> {
         let source = match config.keys_url.strip_prefix("file:") {
             Some(path) => {
@@ -88,7 +88,8 @@ impl TokenKeys {
         if verified != Err(TokenError::UnknownKey) {
             return verified;
         }
-        // The issuer may have a new key. The fetch has a time limit.
+        // Fetch the keys again, since the issuer may have a new one. The fetch's timeout bounds the
+        // wait.
         wanted.notify_one();
         drop(keys.changed().await);
         let fetched = keys.borrow();
@@ -106,7 +107,8 @@ fn client(config: &TokenConfig) -> Result<Client, String> {
     Ok(Client { trust, proxy })
 }
 
-/// Earlier releases ignored these options, so a store that cannot be read does not stop the broker.
+/// The TLS trust for fetching keys. An unreadable store falls back to the system's certificates
+/// rather than stopping the broker, because earlier releases ignored these options.
 fn trust(stores: &Stores) -> Trust {
     if stores.trusted.is_none() && stores.keys.is_none() {
         return Trust::System;
@@ -120,7 +122,8 @@ fn trust(stores: &Stores) -> Trust {
     })
 }
 
-/// Fetches the keys until nobody needs them. While that fails, the last ones stay in use.
+/// Refreshes the keys until all receivers are dropped. While fetches fail, the last keys stay in
+/// use.
 async fn follow(
     client: Client,
     url: Uri,

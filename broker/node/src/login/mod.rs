@@ -1,7 +1,7 @@
-//! Finds out who is at the other end of a connection, for Kafka's listeners and for HTTP.
+//! Authenticates connections, for the Kafka listeners and for HTTP.
 //!
-//! Each listener has a [`Gate`], which knows its certificates, users and token keys. A [`Session`]
-//! takes one connection through SASL.
+//! Each listener has a [`Gate`], which holds its certificates, users and token keys. A [`Session`]
+//! runs the SASL exchange of one connection.
 
 mod keys;
 mod passwords;
@@ -32,14 +32,14 @@ use keys::TokenKeys;
 use passwords::Passwords;
 pub use session::{Outcome, Session};
 
-/// A client has so long for the handshake of TLS, and as long again to log in.
+/// The timeout for a client's TLS handshake, and separately for its login.
 pub const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub struct Gate {
     pub config: ListenerSecurity,
     tls: Option<Acceptor>,
     keys: Option<TokenKeys>,
-    /// The credentials for SCRAM of the users in the settings.
+    /// The SCRAM credentials of the users that are defined in the broker's settings.
     configured: BTreeMap<(Hash, String), Credential>,
     decoy_secret: [u8; 24],
     passwords: Passwords,
@@ -72,7 +72,8 @@ impl Gate {
         self.tls.as_ref()
     }
 
-    /// Begins TLS, if the listener has it. Returns `None` if the client is refused or has left.
+    /// Performs the TLS handshake, if the listener uses TLS. `None` if the client is refused or
+    /// disconnects.
     pub async fn secure(&self, node: &Node, stream: TcpStream, host: IpAddr) -> Option<Stream> {
         match &self.tls {
             Some(tls) => self.handshake(node, tls.accept(stream), host).await,
@@ -109,7 +110,7 @@ impl Gate {
         accepted.ok()
     }
 
-    /// The user of the client's certificate, if it has shown one.
+    /// The principal of the client's certificate, if it has presented one.
     pub fn certified(&self, stream: &Stream) -> Result<Option<Principal>, String> {
         let Some((certificate, tls)) = stream.certificate().zip(self.config.tls.as_ref()) else {
             return Ok(None);
@@ -123,8 +124,8 @@ impl Gate {
         }
     }
 
-    /// Signs the user's credentials with a session's token, so a new password changes the result.
-    /// Without the token, it tells nothing about them.
+    /// An HMAC of the user's credentials, keyed by a session's token, so it changes with the
+    /// password. Without the token, it reveals nothing about the credentials.
     pub fn seal(&self, policy: &Policy, user: &str, token: &str) -> String {
         let plain = self.config.mechanisms.get(&Mechanism::Plain);
         let configured = plain.into_iter().flat_map(|plain| &plain.users);
@@ -136,7 +137,8 @@ impl Gate {
         BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&key, credentials.as_bytes()))
     }
 
-    /// Checks a password that was sent as it is. An unknown user takes as long as a wrong password.
+    /// Checks a plaintext password. The check takes as long for an unknown user as for a wrong
+    /// password.
     pub async fn has_password(
         &self,
         policy: &Policy,
@@ -201,8 +203,8 @@ impl Gate {
         );
     }
 
-    /// Notes a refusal, and waits until the client may hear of it. The delay counts from the time
-    /// at which the attempt has `begun`, so all failures take equally long.
+    /// Audits a failed authentication, and delays the response to the client. The delay counts from
+    /// `begun`, the start of the attempt, so that all failures take equally long.
     pub async fn refuse(&self, node: &Node, host: IpAddr, reason: String, begun: Instant) {
         let listener = &self.config.name;
         node.audit.note(

@@ -1,7 +1,7 @@
-//! Checks passwords against stored credentials, so that guessing cannot keep users out.
+//! Checks passwords against stored credentials, without letting a flood of guesses lock users out.
 //!
-//! Hashing takes milliseconds. One password is hashed at a time, addresses take turns, and a
-//! password that was right is recognised at once from then on.
+//! Hashing takes milliseconds, so only one password is hashed at a time, and client addresses are
+//! served in turn. A password that was correct is cached, and later accepted without that hashing.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -18,11 +18,13 @@ const PROVEN_MAX: usize = 10_000;
 
 pub struct Passwords {
     hashing: Arc<Semaphore>,
-    /// Only one guess of each lane waits for `hashing`. An address always has the same lane.
+    /// Per-address queues: only one attempt per lane waits for `hashing`. An address always maps to
+    /// the same lane.
     lanes: [Semaphore; LANES],
     lane_of: RandomState,
     key: hmac::Key,
-    /// By user: a credential, and the signature of the password that has fitted it.
+    /// The cache of correct passwords, by user: the credential, and the HMAC of the password that
+    /// matched it.
     proven: Mutex<HashMap<String, (Credential, hmac::Tag)>>,
 }
 

@@ -1,9 +1,9 @@
 //! SASL on one connection: SaslHandshake 0 and 1, SaslAuthenticate 0 to 2 (KIP-43, KIP-152), and
 //! logging in again before the session ends (KIP-368).
 //!
-//! Before the login, a client may ask for ApiVersions and nothing else. After a handshake of
-//! version 0 the mechanism's messages travel bare, with nothing but their length, and a failure can
-//! only close the connection.
+//! Before the login, a client may only send ApiVersions. After a handshake of version 0, the
+//! mechanism's messages have only a length prefix and no Kafka header, and a failure can only close
+//! the connection.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub struct Session {
 struct Login {
     principal: Principal,
     mechanism: Mechanism,
-    /// By the steady clock.
+    /// When the session expires, by the monotonic clock.
     ends_ms: Option<i64>,
 }
 
@@ -49,11 +49,12 @@ struct Exchange {
 pub enum Outcome {
     GoesOn,
     Admitted(Principal, Mechanism),
-    /// The connection ends after the answer. The reason is for the operator.
+    /// The login has failed, and the connection closes after the response. The reason is for the
+    /// operator.
     Refused(String),
 }
 
-/// The mechanism's next message, and the user once the client has proven to be that.
+/// The result of one SASL step: the next message to send, and the user once authenticated.
 #[derive(Default)]
 struct Step {
     message: String,
@@ -62,7 +63,7 @@ struct Step {
     valid_ms: Option<i64>,
 }
 
-/// A failed login. The client hears the reason, so it must not tell which users exist.
+/// A failed login. The reason is sent to the client, so it must not reveal which users exist.
 struct Failure {
     reason: String,
     user: Option<String>,
@@ -102,7 +103,7 @@ impl Session {
         }
     }
 
-    /// Returns the answer to a frame, which may be empty, and how the login stands.
+    /// Handles a frame. Returns the response, which may be empty, and the state of the login.
     pub async fn take(
         &mut self,
         policy: &Policy,
@@ -259,7 +260,8 @@ impl Exchange {
                 (step.message, self.challenged) = (message, Some(challenged));
             }
             (Mechanism::Scram(hash), Some(challenged)) => {
-                // The password may have been changed or removed while the client took its time.
+                // Recheck the credential: the password may have been changed or removed since the
+                // challenge.
                 let is_current =
                     gate.credential(policy, hash, &challenged.user) == challenged.credential;
                 let verified = challenged.verify(message).filter(|_| is_current);

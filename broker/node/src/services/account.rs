@@ -1,4 +1,4 @@
-//! Charges one request to the quotas of its client, and finds the pause that the answer asks for.
+//! Charges one request to its client's quotas, and computes the throttle time for the response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +14,12 @@ use streamgauge_security::{Caller, Policy};
 
 use super::Broker;
 
-/// As in Kafka, so that one slow request does not keep its client out for long.
+/// Caps the throttle time for request time, as in Kafka, so that one slow request does not block
+/// its client for long.
 const REQUEST_TIME_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Empty for a client without quotas, which then costs nothing.
+/// The quota accounting of one request. It is empty, and costs nothing, for a client without
+/// quotas.
 #[derive(Clone, Default)]
 pub struct Account(Option<Arc<Limited>>);
 
@@ -51,7 +53,8 @@ impl Account {
         })))
     }
 
-    /// Returns how much is left of the quota, if the client has one.
+    /// Charges `amount` to a quota. Returns what is left, or `None` if the client has no such
+    /// quota.
     pub fn charge(&self, quota: Quota, amount: f64) -> Option<f64> {
         let account = self.0.as_ref()?;
         let limit = *account.limits.get(&quota)?;
@@ -65,15 +68,16 @@ impl Account {
         Some(left)
     }
 
-    /// The most that a fetch may return: what is left, and the quota of one more second. So a
-    /// consumer pauses often and briefly, and does not fall out of its group.
+    /// The byte limit for a fetch: the remaining quota plus one second's worth. A consumer is then
+    /// throttled often but briefly, and does not drop out of its group.
     pub fn fetch_bytes_max(&self) -> Option<usize> {
         let rate = self.0.as_ref()?.limits.get(&Quota::FetchedBytes)?.rate;
         Some((self.charge(Quota::FetchedBytes, 0.0)? + rate.per_second()) as usize)
     }
 
-    /// Counts partitions that are about to be created or deleted. Over the quota, clients that know
-    /// the error are refused; others only have to pause (KIP-599).
+    /// Charges the mutation quota for partitions that are about to be created or deleted. Over the
+    /// quota, a client that supports the error (`knows_error`) is refused; others are only
+    /// throttled (KIP-599).
     pub fn mutate(&self, partitions: usize, knows_error: bool) -> Result<(), Refusal> {
         if knows_error
             && self
@@ -83,14 +87,14 @@ impl Account {
             let reason = "The throttling quota has been exceeded.";
             return Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, reason));
         }
-        // The controller refuses larger numbers.
+        // Do not charge for larger counts, which the controller refuses anyway.
         if partitions <= TOPIC_PARTITIONS_MAX as usize {
             self.charge(Quota::Mutations, partitions as f64);
         }
         Ok(())
     }
 
-    /// The longest pause that any of the charges so far demands.
+    /// The longest throttle time that any charge so far requires.
     pub fn throttle_time_ms(&self) -> i32 {
         self.0
             .as_ref()
@@ -105,7 +109,7 @@ impl Account {
         self.0.is_some()
     }
 
-    /// Does some work, and charges the time that it takes.
+    /// Runs `work`, and charges its duration to the request time quota.
     pub fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
         let begun = Instant::now();
         let done = work();

@@ -18,10 +18,11 @@ use streamgauge_results::topic::ResultTopic;
 
 use super::Broker;
 
-/// Up to so many alerts of a topic are looked up one by one. For more, the results are listed once.
+/// The maximum number of individual lookups per topic. With more alerts, the results are listed
+/// once first.
 const SEARCHES_MAX: usize = 10;
 const LISTED_MAX: usize = 20_000;
-/// The results that a search takes, since its filter may pass other groups too.
+/// The maximum number of results per lookup, since its filter may match other groups too.
 const CANDIDATES_MAX: usize = 100;
 
 impl Broker {
@@ -53,7 +54,8 @@ async fn newest(broker: &Broker, mut alerts: Alerts, time_max: Duration) -> Aler
         let (Some(rules), false) = (derived.plan.rules.clone(), own.is_empty()) else {
             continue;
         };
-        // The newest of several rows need not be the one that made the alert fire.
+        // Skip sources with several rows at one time: the newest need not be the one that fired the
+        // alert.
         if !rules.source().has_simultaneous_rows()
             && let Ok(results) = broker.results.charted(&derived.plan.source.topic)
         {
@@ -129,14 +131,15 @@ async fn of_topic(
 /// The group columns as text; `None` is NULL.
 type Group = Vec<Option<String>>;
 
-/// Results by their groups.
+/// The newest result of each group in a listing.
 struct Listed {
     newest: BTreeMap<Group, Bytes>,
     is_complete: bool,
 }
 
 impl Listed {
-    /// `Some(None)` if the group is known to have no result.
+    /// The group's newest result. `Some(None)` if it has none, and `None` if the listing was cut
+    /// short.
     fn get(&self, group: &Group) -> Option<Option<Bytes>> {
         let result = self.newest.get(group).cloned();
         (result.is_some() || self.is_complete).then_some(result)
@@ -144,7 +147,8 @@ impl Listed {
 }
 
 fn filter_of(group: &Group) -> GroupFilter {
-    // The results are compared again, so the filter may leave out NULL and truncated labels.
+    // The filter may omit NULL and truncated labels, since the results are matched by group
+    // afterwards.
     let labels = group.iter().enumerate();
     let labels = labels.filter_map(|(at, label)| Some((at, label.clone()?)));
     GroupFilter {
@@ -155,7 +159,7 @@ fn filter_of(group: &Group) -> GroupFilter {
     }
 }
 
-/// The results that some rules are evaluated on.
+/// The topic of results on which an alert topic's rules are evaluated.
 struct Source<'b> {
     broker: &'b Broker,
     topic: Arc<ResultTopic>,
@@ -172,7 +176,8 @@ impl Source<'_> {
             .collect()
     }
 
-    /// The current rows of a table, or else the newest results of windows that end after a time.
+    /// Lists each group's current row for a table, or else its newest result in a window that ends
+    /// after `after_ms`.
     async fn list(&self, filter: GroupFilter, after_ms: i64, results_max: usize) -> Option<Listed> {
         let (results, now_ms) = (&self.broker.results, clock::now_ms());
         let mut query = ListQuery {

@@ -1,4 +1,4 @@
-//! Where the notifier of the cluster runs, and the creation of its topic.
+//! Locates the cluster's alert notifier, and creates its state topic.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use streamgauge_replica::topics::ALERT_STATE_TOPIC;
 use super::Broker;
 use super::coordinators::internal_topic;
 
-/// Segments are small, because only whole ones give their space back.
+/// A small segment size, because disk space is reclaimed only in whole segments.
 const SEGMENT_BYTES: &str = "16777216";
 
-/// The broker that tells people of alerts.
+/// Which broker runs the notifier, which sends alert notifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotifierPlace {
-    /// The cluster has had no use for a notifier yet.
+    /// The cluster has not needed a notifier yet, so its topic does not exist.
     Nowhere,
     Here,
     On(i32),
@@ -51,14 +51,15 @@ impl Broker {
         }
     }
 
-    /// Creates the notifier's topic once there is an alert topic or a receiver. The controller's
-    /// broker does that, in a task of its own.
+    /// Creates the notifier's topic once there is an alert topic or a receiver. Only the active
+    /// controller does this, in a background task.
     pub(super) fn notify_of_alerts(self: &Arc<Self>) {
         let (node, receivers) = (&self.node, self.notifier.receivers());
         let is_needed = node.controller.is_active()
             && node.topics.by_name(ALERT_STATE_TOPIC).is_none()
             && (!alert_topics(node, &receivers.topics).is_empty()
-                // While a cluster forms, its voters have yet to register.
+                // Wait until all voters have registered, which they have not while the cluster
+                // forms.
                 || receivers.need_notifier()
                     && node.voters().iter().all(|id| node.registered(*id).is_some()));
         if !is_needed {
@@ -75,8 +76,8 @@ impl Broker {
     /// Makes sure that the notifier's topic exists. Its leader starts the notifier by itself.
     pub async fn create_notifier(self: &Arc<Self>) -> Result<(), Refusal> {
         if self.node.topics.by_name(ALERT_STATE_TOPIC).is_none() {
-            // As many replicas as the committed offsets have: whoever wants those to survive wants
-            // this as well.
+            // Use the offsets topic's replication factor, since alert state should be as durable as
+            // offsets.
             let wanted = self.node.config.offsets_topic_replication_factor;
             let new = self.alert_state_topic(wanted);
             self.create_internal(new, wanted).await?;
@@ -85,7 +86,8 @@ impl Broker {
         Ok(())
     }
 
-    /// The notifier deletes what it no longer needs, and nothing else does.
+    /// The definition of the notifier's topic. Retention is off, since the notifier itself deletes
+    /// obsolete records.
     fn alert_state_topic(&self, wanted: i16) -> NewTopic {
         let configs = [
             ("cleanup.policy", "delete".to_owned()),
@@ -93,7 +95,8 @@ impl Broker {
             ("retention.bytes", "-1".to_owned()),
             ("segment.bytes", SEGMENT_BYTES.to_owned()),
             ("compression.type", "producer".to_owned()),
-            // What a receiver knows of a large group is one record.
+            // Allow large records: a receiver's notification state for a whole alert group is one
+            // record.
             ("max.message.bytes", "8388608".to_owned()),
         ];
         internal_topic(

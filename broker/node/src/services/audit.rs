@@ -1,7 +1,7 @@
 //! Writes this broker's audit events to the topic `__audit`.
 //!
-//! The topic is internal, so no client can write to it or delete from it. An append whose outcome
-//! is not known is repeated, so an event may be there twice.
+//! The topic is internal, so no client can write to it or delete from it. An append with an unknown
+//! outcome is retried, so an event may be written twice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,14 +18,14 @@ use super::coordinators::internal_topic;
 
 const BATCH_BYTES: usize = 512 << 10;
 const RETRY: Duration = Duration::from_secs(1);
-/// Events of so long share an append.
+/// How long events are collected so that they share one append.
 const LINGER: Duration = Duration::from_millis(50);
 const RETENTION_MS: i64 = 90 * 86_400_000;
-/// Strangers cause events, too, and must not fill the disk.
+/// A size limit, since unauthenticated clients also cause events and must not fill the disk.
 const RETENTION_BYTES: i64 = 10 << 30;
 
 impl Broker {
-    /// Runs until the broker stops, and the events up to then are written.
+    /// Writes audit events until the broker stops, and then writes those that remain.
     pub async fn keep_audit(self: Arc<Self>) {
         let mut goes_on = self.node.audit.is_kept();
         while goes_on {

@@ -1,10 +1,10 @@
 //! Creates topics because a client has asked for their metadata, as Kafka's
 //! `AutoTopicCreationManager` does.
 //!
-//! The client gets LEADER_NOT_AVAILABLE, and retries until the topic exists. Kafka 4 answers
-//! UNKNOWN_TOPIC_OR_PARTITION, on which a KafkaJS consumer fails. Meanwhile the topic is created,
-//! once for any number of requests. If the controller would refuse the topic, the client is told
-//! why at once. Kafka 4 only logs the reason.
+//! The client gets LEADER_NOT_AVAILABLE, and retries until the topic exists. Kafka 4 returns
+//! UNKNOWN_TOPIC_OR_PARTITION instead, on which a KafkaJS consumer fails. The topic is created in
+//! the background, once for any number of requests. If the controller would refuse the topic, the
+//! client gets that error at once, whereas Kafka 4 only logs it.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,8 +21,9 @@ use uuid::Uuid;
 
 use super::Broker;
 
-/// The configs of the topic for Prometheus' samples. Samples are many and repeat their labels, and
-/// the results of jobs keep their history. Retention deletes whole segments.
+/// The configs of the topic for Prometheus samples. It is compressed, since samples repeat their
+/// labels. Retention is short, since job results keep the history, and so is `segment.ms`, since
+/// retention deletes whole segments.
 const SAMPLE_CONFIGS: [(&str, &str); 4] = [
     ("compression.type", "zstd"),
     ("compression.zstd.level", "1"),
@@ -40,14 +41,15 @@ pub struct AutoCreations {
     under_way: Arc<Mutex<HashSet<String>>>,
 }
 
-/// Keeps a topic's name among those that are being created, until dropped.
+/// A guard that keeps a topic's name in `under_way` until it is dropped.
 struct Place {
     creations: AutoCreations,
     topic: String,
 }
 
 impl AutoCreations {
-    /// `None` if the topic is being created already, or too many others are.
+    /// Reserves the creation of `topic`. `None` if it is already being created, or too many others
+    /// are.
     fn take(&self, topic: &str) -> Option<Place> {
         let mut under_way = self.lock();
         if under_way.len() >= UNDER_WAY_MAX || !under_way.insert(topic.to_owned()) {
@@ -93,7 +95,7 @@ impl Broker {
         self.create_for_ingest(topic, false, caller).await
     }
 
-    /// The same, with the configs for Prometheus' samples if those are the records.
+    /// Like `create_for`, but with the configs for Prometheus samples if `is_for_samples`.
     pub async fn create_for_ingest(
         self: &Arc<Self>,
         topic: &str,
@@ -142,18 +144,19 @@ impl Broker {
             .command(Command::CreateTopic(self.new_topic(topic, is_for_samples)))
             .await
         {
-            // Another broker was asked for the topic, too.
+            // Another broker has auto-created the same topic concurrently.
             Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => Ok(()),
             created => created.map(drop),
         }
     }
 
-    /// A topic with the defaults of the cluster, except for [`SAMPLE_CONFIGS`].
+    /// A new topic with the cluster's defaults, plus [`SAMPLE_CONFIGS`] if it is for Prometheus
+    /// samples.
     fn new_topic(&self, topic: &str, is_for_samples: bool) -> NewTopic {
         let node = &self.node;
         let mut configs = ConfigMap::new();
-        // A Kafka client may use the default name for other records, and expect the usual
-        // retention.
+        // Match the topic name only if it is set explicitly: a Kafka client may use the default
+        // name for other records, and expect the usual retention.
         let is_named = (node
             .config
             .settings
@@ -187,7 +190,7 @@ async fn create(broker: Arc<Broker>, place: Place, caller: Arc<Caller>) {
     }
 }
 
-/// Those of [`SAMPLE_CONFIGS`] for which the operator has set no default on the broker.
+/// The entries of [`SAMPLE_CONFIGS`] for which the operator has set no broker default.
 fn sample_configs(layers: &BrokerLayers<'_>) -> ConfigMap {
     let unset = SAMPLE_CONFIGS.into_iter().filter(|(name, _)| {
         let synonyms = topic_definition(name).map_or(&[][..], |it| it.synonyms);

@@ -33,8 +33,8 @@ pub struct Coordinating {
 }
 
 impl Broker {
-    /// Makes sure that groups have coordinators, by creating their topic if it does not exist. The
-    /// leaders of its partitions start the coordinators by themselves.
+    /// Creates the offsets topic if it does not exist, so that groups have coordinators. Each
+    /// partition's leader starts its coordinator automatically.
     pub async fn coordinate_groups(self: &Arc<Self>) -> Result<(), Refusal> {
         if self.node.topics.by_name(GROUP_METADATA_TOPIC).is_none() {
             let wanted = self.node.config.offsets_topic_replication_factor;
@@ -99,7 +99,7 @@ impl Broker {
         topic.map_or_else(Vec::new, |topic| topic.handles())
     }
 
-    /// Stops all coordinators on this broker. Members that wait are told to look elsewhere.
+    /// Stops all coordinators on this broker. Waiting members must find the new coordinator.
     pub fn resign_coordinators(&self) {
         let coordinating = &self.coordinating;
         let groups = |index| self.groups.resign(index);
@@ -142,15 +142,15 @@ impl Broker {
                     known = there;
                     if !gone.is_empty() {
                         let broker = Arc::clone(&self);
-                        // Runs in its own task, since it waits for a commit. If leadership is lost,
-                        // it is this loop that ends the wait.
+                        // Spawn a task, since this waits for a commit. If leadership is lost, only
+                        // this loop can end that wait, so the loop must not block.
                         drop(tokio::spawn(async move {
                             broker.groups.topics_deleted(gone).await;
                         }));
                     }
                 }
                 _ = leadership.changed() => {}
-                // They may name a topic with alerts.
+                // Changed receiver settings may name an alert topic, which needs a notifier.
                 _ = receivers.changed() => {}
             }
         }
@@ -183,7 +183,7 @@ impl Broker {
         let replicas = self
             .node
             .replicas_at_most(config.transaction_state_log_replication_factor);
-        // With fewer brokers than Kafka expects, the configured minimum could never be met.
+        // Cap `min.insync.replicas` at the replica count, or a small cluster could never meet it.
         let in_sync = config
             .transaction_state_log_min_isr
             .min(i32::from(replicas));
@@ -226,7 +226,7 @@ impl Broker {
     }
 }
 
-/// The cluster as the transaction coordinator sees it. Ends with the broker.
+/// The transaction coordinator's access to the cluster. It does not keep the broker alive.
 pub struct TransactionSurroundings(pub Weak<Broker>);
 
 impl Surroundings for TransactionSurroundings {
@@ -248,7 +248,8 @@ impl Surroundings for TransactionSurroundings {
             let Some(broker) = broker else {
                 return false;
             };
-            // This broker may not have heard yet of a topic that another's coordinator took in.
+            // Catch up with the metadata first: another broker's coordinator may have added a topic
+            // to the transaction that is not yet in this broker's image.
             broker.node.catch_up().await.is_ok()
                 && broker.node.controller.read(|image| {
                     let topic = image.topic(&topic);

@@ -38,7 +38,8 @@ impl DeadLetterProducer for DeadLetters {
         batch: Bytes,
     ) -> BoxFuture<'a, Result<(), Unwritten>> {
         Box::pin(async move {
-            // The batch keeps its working memory, also for a compressed copy.
+            // `batch` owns a working memory reservation. Hold it even if a compressed copy is
+            // written.
             let memory: Held = Arc::new(batch.clone());
             let batches = [validated(topic, batch).await?];
             let (node, deadline) = (&self.node, Instant::now() + PRODUCE_TIMEOUT);
@@ -51,7 +52,7 @@ impl DeadLetterProducer for DeadLetters {
 
 async fn validated(topic: &TopicHandle, batch: Bytes) -> Result<Batch, Unwritten> {
     let mut rules = validation_rules(&topic.config(), i16::MAX);
-    // The timestamps are the broker's own.
+    // Skip the timestamp checks, since the broker itself set the timestamps.
     (rules.timestamp_before_max_ms, rules.timestamp_after_max_ms) = (i64::MAX, i64::MAX);
     let now_ms = clock::now_ms();
     match blocking::run(move || validate_waiting(&batch, &rules, now_ms, Wait::Never)).await {

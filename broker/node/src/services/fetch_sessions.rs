@@ -1,9 +1,9 @@
-//! Fetch sessions (KIP-227): a client sends only what has changed, and the broker remembers the
-//! rest.
+//! Fetch sessions (KIP-227): the broker caches a client's partitions, so that the client sends only
+//! changes.
 //!
 //! This is a pure cache of each session's partitions and epoch. The number of sessions is bounded.
-//! When the bound is reached, the session that has been unused for longest is removed if it has
-//! been unused for a while. Otherwise the client gets no session and sends full requests.
+//! When the cache is full, the least recently used session is evicted if it has been idle for long
+//! enough. Otherwise the client gets no session and sends full requests.
 //!
 //! A session has no more partitions than a full request can name. If incremental requests add more,
 //! it is closed, and its client begins again with a full request.
@@ -47,7 +47,7 @@ impl TopicKey {
 /// A partition as a request names it.
 pub type FetchedPartition = (TopicKey, i32);
 
-/// The part of a request for one partition.
+/// The fetch parameters that a request gives for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wanted {
     pub current_leader_epoch: i32,
@@ -55,7 +55,7 @@ pub struct Wanted {
     pub partition_max_bytes: i32,
 }
 
-/// The state of a partition that the client was told last. It is sent again only if it has changed.
+/// The partition state last sent to the client. It is sent again only if it has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SentState {
     pub high_watermark: i64,
@@ -67,12 +67,12 @@ pub struct SentState {
 pub struct Member {
     pub wanted: Wanted,
     pub last_sent: Option<SentState>,
-    /// Answers are in this order. A partition that is added or had records gets the highest number,
-    /// so that all get a turn.
+    /// The partition's position in responses. A partition that is added or has returned records
+    /// gets the highest number, so that all partitions are served in turn.
     ///
-    /// To begin each answer at another place of a fixed order would be unfair. Java's consumer
-    /// removes a partition from the session while it processes the partition's records. When it
-    /// adds the partition again, that would come before others that have waited for longer.
+    /// Rotating the start of a fixed order would be unfair. Java's consumer removes a partition
+    /// from the session while it processes the partition's records. When added again, the partition
+    /// could come before others that have waited longer.
     pub turn: u64,
 }
 
@@ -91,8 +91,8 @@ pub struct Members {
 }
 
 impl Members {
-    /// Visits the members in no certain order, under the session's lock. Returns false if a later
-    /// request has taken over the session.
+    /// Calls `visit` for each partition in arbitrary order, under the session's lock. Returns false
+    /// if a later request has taken over the session.
     pub fn visit(&self, mut visit: impl FnMut(&FetchedPartition, &Member)) -> bool {
         let session = lock(&self.session);
         if session.epoch != self.epoch {
@@ -115,10 +115,10 @@ pub struct SessionRequest {
 /// The partitions to fetch for a request, and its session.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// [`NO_SESSION`] if there is none.
+    /// [`NO_SESSION`] if the request has no session.
     pub session_id: i32,
     pub partitions: Vec<(FetchedPartition, Wanted)>,
-    /// Answer only with partitions that have changes.
+    /// If true, the response includes only the partitions that have changed.
     pub incremental: bool,
 }
 
@@ -147,12 +147,12 @@ impl FetchSessions {
     }
 
     pub fn close(&self, session_id: i32) {
-        // The session is dropped without the lock.
+        // Bind the session to a variable, so that it is dropped after the lock is released.
         let _closed = lock(&self.cache).sessions.remove(&session_id);
     }
 
-    /// Notes what an answer tells the client. Returns for each partition whether it is new to the
-    /// client; records and errors always are.
+    /// Records the partition states that a response sends. Returns for each partition whether it
+    /// has changed for the client; records and errors always count as a change.
     pub fn note_response(
         &self,
         session_id: i32,
@@ -189,7 +189,7 @@ impl FetchSessions {
                     cache.insert(session, self.sessions_max, now_ms)
                 });
                 drop(cache);
-                // Either may have many partitions, so they are made and dropped without the lock.
+                // Sessions can be large, so the new one is built and the old one dropped unlocked.
                 drop(closed);
                 let plan = Plan {
                     session_id,
@@ -230,8 +230,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A random number that is not negative. If ids were counted, a client that still has a session of
-/// before a restart could go on with the new session of another client.
+/// Returns a random non-negative session id. With sequential ids, a client with a session from
+/// before a restart could continue in another client's new session.
 fn random_id() -> i32 {
     (Uuid::new_v4().as_u128() as u32 >> 1) as i32
 }
@@ -304,7 +304,7 @@ impl Session {
         for key in forgotten {
             self.members.swap_remove(key);
         }
-        // After its largest value the epoch goes on with 1, since 0 and -1 mean something else.
+        // The epoch wraps around to 1, since 0 and -1 are reserved.
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
 

@@ -1,5 +1,5 @@
-//! How many records a second come into each topic. The broker's sampler reads the topics' counts
-//! every few seconds.
+//! The rate of incoming records per second for each topic. The broker's sampler reads the topics'
+//! record counts every few seconds.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -7,22 +7,22 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-/// A rate is the mean over so many intervals.
+/// The number of sampling intervals over which a rate is averaged.
 const INTERVALS: usize = 6;
 
-/// The flow of the topics, as far as this broker leads their partitions.
+/// The record rates of topics, counting only the partitions that this broker leads.
 #[derive(Debug, Default)]
 pub struct Flows(Mutex<Flow>);
 
 impl Flows {
-    /// Records a second of each topic that had any lately. `None` until the flow is known.
+    /// Records per second of each topic with recent records. `None` before the second sample.
     pub fn per_second(&self) -> Option<HashMap<Uuid, f64>> {
         let flow = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         flow.per_second()
     }
 
-    /// Takes the records that each topic has got since the broker started. `now` counts from any
-    /// moment.
+    /// Adds a sample. `counts` has each topic's record count since the broker started, and `now` is
+    /// measured from any fixed instant.
     pub fn look(&self, counts: HashMap<Uuid, u64>, now: Duration) {
         let mut flow = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         flow.look(counts, now);
@@ -31,9 +31,9 @@ impl Flows {
 
 #[derive(Debug, Default)]
 struct Flow {
-    /// The counts of the last look, and when it was.
+    /// The time and the record counts of the latest sample.
     last: Option<(Duration, HashMap<Uuid, u64>)>,
-    /// For each interval, the newest last: its length, and the records that came.
+    /// The length of each interval and each topic's new records in it, oldest interval first.
     intervals: VecDeque<(Duration, HashMap<Uuid, u64>)>,
 }
 

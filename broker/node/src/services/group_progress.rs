@@ -1,7 +1,7 @@
 //! How far consumer groups and share groups are behind, in one form for metrics and the web UI.
 //!
-//! A share group's start offset stands for the committed offset, and its lag leaves out the records
-//! that it has finished after that. Its state is read before the ends of its partitions.
+//! A share group's start offset serves as its committed offset, and its lag excludes the records
+//! after that offset which it has finished. Its state is read before the partitions' end offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,14 +20,14 @@ use uuid::Uuid;
 use super::Broker;
 use super::lag::{self, GroupLag, PartitionEnd, PartitionLag};
 
-/// The time for reading share state. With that for the ends, it is within the patience of a scrape.
+/// Timeout for reading share state. With the end offset timeout added, it still fits in a scrape.
 const STATE_PATIENCE: Duration = Duration::from_secs(2);
 const STATES_READ_AT_ONCE: usize = 4_096;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GroupType {
-    /// Of either protocol.
+    /// A consumer group that uses either group protocol.
     #[default]
     Consumer,
     Share,
@@ -40,7 +40,7 @@ pub struct GroupProgress {
     pub group_type: GroupType,
     pub state: GroupState,
     pub members: usize,
-    /// In the order of topics and partitions.
+    /// Sorted by topic and partition.
     pub partitions: Vec<PartitionProgress>,
 }
 
@@ -51,13 +51,13 @@ pub struct PartitionProgress {
     pub partition: i32,
     /// The committed offset, or the start offset. A share group has none before its first fetch.
     pub offset: Option<i64>,
-    /// `None` without an offset, and if the partition's leader does not answer.
+    /// The partition's end. `None` if `offset` is `None` or the leader does not respond.
     pub end: Option<PartitionEnd>,
-    /// The offsets after the start offset that a share group has finished.
+    /// The number of offsets after the start offset that a share group has finished.
     pub finished: i64,
-    /// Of the last leader that has delivered to a share group, or -1.
+    /// The epoch of the last leader that delivered records to the share group, or -1.
     pub leader_epoch: i32,
-    /// False if the share coordinator does not answer.
+    /// False if the share coordinator did not respond.
     pub is_state_read: bool,
 }
 
@@ -87,7 +87,7 @@ impl PartitionProgress {
         Some((self.since_offset()?.records()? - self.finished).max(0))
     }
 
-    /// The age of the first of them, by the record's own time.
+    /// The age of the first unfinished record, by its timestamp.
     pub fn age_ms(&self, now_ms: i64) -> Option<i64> {
         match self.records()? {
             0 => Some(0),
@@ -123,14 +123,15 @@ impl From<GroupLag> for GroupProgress {
     }
 }
 
-/// The groups that this broker coordinates.
+/// Returns the progress of all groups that this broker coordinates.
 pub async fn of_groups_here(broker: &Arc<Broker>) -> Vec<GroupProgress> {
     let (consumer, share) = join(lag::of_groups_here(broker), of_share_groups_here(broker)).await;
     let consumer = consumer.into_iter().map(GroupProgress::from);
     consumer.chain(share).collect()
 }
 
-/// `None` if there is no such group; NOT_COORDINATOR if another broker has it.
+/// Returns a group's progress, or `None` if the group does not exist. Fails with NOT_COORDINATOR if
+/// another broker coordinates it.
 pub async fn of_group(
     broker: &Arc<Broker>,
     group_id: &str,
@@ -146,8 +147,8 @@ pub async fn of_group(
     }
 }
 
-/// How far a share group is in these partitions, each with its topic's name. Any broker
-/// can tell. The result is in their order.
+/// Returns a share group's progress in each of `partitions`, in the same order. Each partition is
+/// paired with its topic name. Works on any broker.
 pub async fn of_share_partitions(
     broker: &Arc<Broker>,
     group_id: &str,
@@ -196,7 +197,7 @@ impl ShareGroup {
 async fn of_share_groups_here(broker: &Arc<Broker>) -> Vec<GroupProgress> {
     let mut groups = Vec::new();
     for id in broker.groups.share_group_ids().await {
-        // It may have been deleted, or have moved to another broker.
+        // Skip a group that has since been deleted or moved to another broker.
         groups.extend(ShareGroup::find(broker, &id).await.ok());
     }
     match groups.is_empty() {
@@ -205,7 +206,7 @@ async fn of_share_groups_here(broker: &Arc<Broker>) -> Vec<GroupProgress> {
     }
 }
 
-/// Returns each group and each partition in its place, whatever is unknown of it.
+/// Returns the progress of every group and partition in input order, even if it is unknown.
 async fn measure(broker: &Arc<Broker>, groups: Vec<ShareGroup>) -> Vec<GroupProgress> {
     let mut states = read_states(broker, &groups).await.into_iter();
     let (mut measured, mut reports) = (Vec::new(), Vec::new());
@@ -236,7 +237,7 @@ async fn measure(broker: &Arc<Broker>, groups: Vec<ShareGroup>) -> Vec<GroupProg
     measured
 }
 
-/// The start offsets, as if they were committed offsets.
+/// Builds a report that presents a share group's start offsets as committed offsets.
 fn report(group: &GroupProgress, topic_ids: impl Iterator<Item = Uuid>) -> GroupReport {
     let mut offsets = BTreeMap::<&str, Vec<_>>::new();
     for (read, topic_id) in group.partitions.iter().zip(topic_ids) {
@@ -256,7 +257,7 @@ fn report(group: &GroupProgress, topic_ids: impl Iterator<Item = Uuid>) -> Group
     }
 }
 
-/// The partitions of all groups, one after the other.
+/// Reads the share state of all partitions of `groups`, and returns it as one list in input order.
 async fn read_states(broker: &Broker, groups: &[ShareGroup]) -> Vec<PartitionProgress> {
     let deadline = Instant::now() + STATE_PATIENCE;
     let (mut states, mut reading) = (Vec::new(), Vec::new());

@@ -1,8 +1,7 @@
 //! Gives internal topics more replicas when brokers join.
 //!
-//! A broker that is alone creates these topics with one replica each. Once there are enough brokers
-//! for the configured number, the controller adds the others. It leaves partitions alone that
-//! somebody has moved.
+//! A single broker creates these topics with one replica each. Once there are enough brokers for
+//! the configured number, the controller adds the others. It skips manually reassigned partitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +18,11 @@ use streamgauge_replica::topics::{
 
 use super::Broker;
 
-/// Brokers may come back without any change of the metadata, so the topics are looked at now and
-/// then.
+/// Interval of the periodic check, needed because a broker can return without a metadata change.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Broker {
-    /// Runs until the broker stops; acts while this broker is the controller.
+    /// Adds missing replicas while this broker is the active controller. Runs until it stops.
     pub async fn add_internal_replicas(self: Arc<Self>) {
         let mut metadata = self.node.controller.changes();
         loop {
@@ -75,7 +73,7 @@ impl Broker {
         })
     }
 
-    /// The internal topics, and how many replicas their partitions are to have.
+    /// Returns the internal topics, each with its target replication factor.
     fn wanted_replicas<'a>(
         &'a self,
         image: &'a Image,
@@ -94,9 +92,9 @@ impl Broker {
                 }
                 TRANSACTION_STATE_TOPIC => config.transaction_state_log_replication_factor,
                 name => {
-                    // Between its two stages, an aggregation keeps as much as of its results.
+                    // A job's internal topic gets as many replicas as its derived topic.
                     let derived = image.topic(job_of(name)?.0)?;
-                    // While a partition moves, it has both its old replicas and the new ones.
+                    // Count the target replicas, since a moving partition has both old and new.
                     let replicas = (0..)
                         .zip(&derived.partitions)
                         .map(|(index, _)| derived.target(index).1.len());

@@ -1,8 +1,8 @@
 //! How far consumer groups are behind, in records and in time.
 //!
-//! Coordinators know the committed offsets, and leaders know where the partitions end. A broker
-//! reads the committed offsets first and the ends afterwards, so no lag is below zero. For
-//! partitions that other brokers lead, it asks them:
+//! Coordinators have the committed offsets, and leaders have the end offsets. A broker reads the
+//! committed offsets first, so no lag is negative. For partitions that other brokers lead, it
+//! requests the end offsets in this format:
 //!
 //! ```text
 //! request    for each offset: topic id 16 │ partition i32 │ committed offset i64
@@ -29,18 +29,18 @@ use uuid::Uuid;
 
 use super::{Broker, records};
 
-/// How long another broker may take to answer.
+/// Timeout of a request to another broker.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Maximum number of offsets in a request to another broker.
 const ASKED_AT_ONCE: usize = 10_000;
-/// How long one request waits for records in the remote store, and for how many at a time.
+/// Timeout and concurrency limit for one request's downloads from the remote store.
 const STORE_PATIENCE: Duration = Duration::from_secs(1);
 const DOWNLOADS_MAX: usize = 16;
 const REQUEST_ENTRY_BYTES: usize = 28;
 const ANSWER_BYTES: usize = 16;
 const UNKNOWN: i64 = -1;
 
-/// Maximum number of record times that are kept.
+/// Maximum number of cached record timestamps.
 const TIMES_MAX: usize = 100_000;
 
 /// A group and how far it has read.
@@ -49,7 +49,7 @@ pub struct GroupLag {
     pub group_id: String,
     pub state: GroupState,
     pub members: usize,
-    /// In the order of topics and partitions.
+    /// Sorted by topic and partition.
     pub partitions: Vec<PartitionLag>,
 }
 
@@ -63,7 +63,7 @@ pub struct PartitionLag {
     pub end: Option<PartitionEnd>,
 }
 
-/// A partition as a group sees it that has committed an offset there.
+/// A partition's end offset, and the timestamp of the first record that a group has not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionEnd {
     /// The offset after the last committed record.
@@ -76,11 +76,11 @@ pub struct PartitionEnd {
 impl PartitionLag {
     /// The number of records that the group has not read.
     pub fn records(&self) -> Option<i64> {
-        // A client may commit any offset.
+        // Clamp at zero, since a client may commit any offset, even one past the end.
         Some(self.end?.offset.saturating_sub(self.committed).max(0))
     }
 
-    /// The age of the first record that the group has not read, by the record's own time.
+    /// The age of the first record that the group has not read, by its timestamp.
     pub fn age_ms(&self, now_ms: i64) -> Option<i64> {
         match (self.records()?, self.end?.unread_since_ms) {
             (0, _) => Some(0),
@@ -95,29 +95,29 @@ impl PartitionEnd {
     }
 }
 
-/// A committed offset whose partition's end is wanted.
+/// A lookup of a partition's end, with the offset that a group has committed there.
 #[derive(Debug, Clone, Copy)]
 struct Wanted {
     partition: PartitionKey,
     committed: i64,
 }
 
-/// The place of an answer: a group, and one of its partitions.
+/// Where the result of a lookup belongs: the index of the group, and of the partition within it.
 type Place = (usize, usize);
 
-/// What to ask, by leader. This broker is asked too, for records in the remote store.
+/// The lookups to send, keyed by leader. Includes this broker, for records in the remote store.
 type Requests = BTreeMap<i32, Vec<(Place, Wanted)>>;
 
-/// The groups that this broker coordinates.
+/// Returns the lag of all groups that this broker coordinates.
 pub async fn of_groups_here(broker: &Arc<Broker>) -> Vec<GroupLag> {
     let reports = broker.groups.reports().await;
     of_groups(broker, reports).await
 }
 
-/// Finds out how far these groups are behind.
+/// Computes the lag of the groups in `reports`.
 pub async fn of_groups(broker: &Arc<Broker>, reports: Vec<GroupReport>) -> Vec<GroupLag> {
     let here = Arc::clone(broker);
-    // Old records may have to come from the disk.
+    // Use a blocking thread, since old records may have to be read from disk.
     let looking = blocking::run(move || here.look_at_groups(reports));
     let Ok((mut groups, elsewhere)) = looking.await else {
         return Vec::new();
@@ -140,7 +140,7 @@ pub async fn of_groups(broker: &Arc<Broker>, reports: Vec<GroupReport>) -> Vec<G
 
 /// The high watermark of a partition on any broker. `None` if its leader does not answer.
 pub(super) async fn end_offset(broker: &Arc<Broker>, partition: PartitionKey) -> Option<i64> {
-    // No record is unread from here on, so the disk is not touched.
+    // With this offset no record counts as unread, so no timestamp is read from disk.
     let committed = i64::MAX;
     let wanted = Wanted {
         partition,
@@ -230,7 +230,7 @@ pub async fn serve(broker: &Arc<Broker>, body: Bytes) -> Bytes {
 }
 
 impl Broker {
-    /// Returns the groups, and what must be asked of other brokers.
+    /// Computes the lag that is available locally. Also returns the lookups to send to leaders.
     fn look_at_groups(&self, reports: Vec<GroupReport>) -> (Vec<GroupLag>, Requests) {
         let mut elsewhere = Requests::new();
         let mut groups = Vec::with_capacity(reports.len());
@@ -241,7 +241,7 @@ impl Broker {
                 let Some(topic) = self.node.topics.by_name(&topic) else {
                     continue;
                 };
-                // An offset of an earlier topic of the same name says nothing about this one.
+                // Ignore offsets that were committed for an earlier topic of the same name.
                 let is_of_topic = |id: Uuid| id.is_nil() || id == topic.topic_id;
                 for offset in offsets.iter().filter(|offset| is_of_topic(offset.topic_id)) {
                     let wanted = Wanted {
@@ -300,7 +300,7 @@ impl Broker {
         })
     }
 
-    /// Adds the time of a first unread record that is in the remote store.
+    /// Fills in the timestamp of the first unread record, if that record is in the remote store.
     async fn with_remote_time(
         &self,
         wanted: Wanted,
@@ -318,14 +318,14 @@ impl Broker {
     }
 }
 
-/// The times of old records that groups have to read next. Without it, groups that stand still
-/// would make the disk read the same places again and again.
+/// A cache of the timestamps of old records that groups will read next. Without it, stalled groups
+/// would cause the same disk reads again and again.
 #[derive(Debug, Default)]
 pub struct RecordTimes(Mutex<HashMap<(PartitionKey, i64), i64>>);
 
 impl RecordTimes {
-    /// The time of the first record from `offset` on and below `end`. That of a record in the
-    /// remote store is known only after [`Self::download`]. Blocks.
+    /// Returns the timestamp of the first record in `offset..end`. A record in the remote store is
+    /// found only after [`Self::download`] has cached its timestamp. Blocks.
     fn find(&self, partition: &PartitionHandle, offset: i64, end: i64) -> Option<i64> {
         let view = partition.view();
         let (reader, offset) = (view.reader(), offset.max(view.log_start_offset()));
@@ -341,7 +341,7 @@ impl RecordTimes {
         known.or_else(|| Some(self.keep(key, first_time(&look(reader).ok()?.slices, offset)?)))
     }
 
-    /// Like [`Self::find`], for a record in the remote store. The download outlives the deadline.
+    /// Like [`Self::find`], for a remote record. The download continues after the deadline.
     async fn download(
         &self,
         partition: &PartitionHandle,
@@ -383,7 +383,7 @@ impl RecordTimes {
     }
 }
 
-/// The time of the first record from `offset` on in the first batch, which it may decompress.
+/// The timestamp of the first batch's first record at or after `offset`. May decompress the batch.
 fn first_time(batches: &[Bytes], offset: i64) -> Option<i64> {
     time_in_header(batches, offset).or_else(|| {
         let header = BatchHeader::parse(batches.first()?).ok()?;
@@ -398,13 +398,13 @@ fn first_time(batches: &[Bytes], offset: i64) -> Option<i64> {
     })
 }
 
-/// `None` if only the records have the time.
+/// The timestamp of the record at `offset`, or `None` if the batch header alone does not give it.
 fn time_in_header(batches: &[Bytes], offset: i64) -> Option<i64> {
     let header = BatchHeader::parse(batches.first()?).ok()?;
     match header.timestamp_type() {
         TimestampType::LogAppendTime => Some(header.max_timestamp),
         TimestampType::CreateTime if header.records_count == 0 => Some(header.max_timestamp),
-        // After compaction, the base may be another time; see `has_delete_horizon`.
+        // Compaction may replace the base timestamp; see `has_delete_horizon`.
         TimestampType::CreateTime => (offset <= header.base_offset && !header.has_delete_horizon())
             .then_some(header.base_timestamp),
     }

@@ -1,8 +1,7 @@
-//! The lag of groups over the last hours, and a list of all groups by how late they are.
+//! The lag of groups over the last few hours, and a list of all groups sorted by lag time.
 //!
-//! Each broker watches the groups that it coordinates. It looks every few seconds, and less often
-//! if there are so many groups that looking takes long. What a broker has seen is lost when it
-//! stops.
+//! Each broker samples the lag of the groups that it coordinates every few seconds, or less often
+//! if there are so many groups that sampling is slow. The history is lost when the broker stops.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,34 +14,35 @@ use tokio::time::Instant;
 use super::Broker;
 use super::group_progress::{self, GroupProgress, GroupType, PartitionProgress};
 
-/// The time between two looks.
+/// The minimum pause between two samples.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Looking may take this part of the time.
+/// Pause this many times as long as the last sample took, within the interval bounds.
 const SHARE_MAX: u32 = 200;
-/// A look may be slow only because it waits for the disk or a silent leader. Lags matter most then.
+/// The maximum pause. A sample may be slow only because it waits for the disk or an unresponsive
+/// leader, and lag matters most then.
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 const GROUPS_MAX: usize = 50_000;
 const POINTS_MAX: usize = 240;
-/// Older points are dropped.
+/// Maximum age of a point in the history, in seconds.
 const AGE_S_MAX: u32 = 6 * 3600;
-/// Once there are too many points, those that are closer to each other than this part of their age
-/// become one. This leaves some 150 of them.
+/// Once there are too many points, those that are less than `age / FINENESS` apart are merged. This
+/// leaves about 150 points.
 const FINENESS: u32 = 24;
 
-/// A group in one line.
+/// A summary of a group, for one row of the group list.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupLine {
     pub name: String,
     pub state: String,
     pub members: usize,
-    /// Records that the group has not read; `None` if it has committed nothing, or if the leaders
-    /// of all its partitions are silent.
+    /// The number of unread records; `None` if the group has committed nothing, or if none of its
+    /// partitions' leaders responds.
     pub lag: Option<i64>,
-    /// The age of the oldest of these records.
+    /// The age of the oldest unread record.
     pub behind_ms: Option<i64>,
 }
 
-/// A [`GroupLine`] with the type of its group, and with what its figures leave out.
+/// A [`GroupLine`] with the group's type and the number of partitions that its figures omit.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupEntry {
     #[serde(flatten)]
@@ -59,7 +59,7 @@ impl GroupEntry {
         Self::within(group, &group.partitions, now_ms)
     }
 
-    /// With the figures of only these partitions of the group.
+    /// Builds an entry whose figures cover only the given partitions of the group.
     fn within(group: &GroupProgress, partitions: &[PartitionProgress], now_ms: i64) -> GroupEntry {
         let partitions = || partitions.iter();
         let known = || partitions().filter_map(PartitionProgress::records);
@@ -77,20 +77,20 @@ impl GroupEntry {
         }
     }
 
-    /// Like [`GroupLine::order`], after the groups whose lag is not wholly known.
+    /// A sort key: groups with partly unknown lag come first, then [`GroupLine::order`] applies.
     pub fn order(&self) -> (bool, (std::cmp::Reverse<Option<i64>>, &str)) {
         (self.unknown_lags == 0, self.line.order())
     }
 }
 
 impl GroupLine {
-    /// Sorts the group that is furthest behind first.
+    /// A sort key that puts the group that is furthest behind first.
     pub fn order(&self) -> (std::cmp::Reverse<Option<i64>>, &str) {
         (std::cmp::Reverse(self.behind_ms), &self.name)
     }
 }
 
-/// What this broker has seen of its groups.
+/// The current and past lag of the groups that this broker coordinates.
 #[derive(Debug, Default)]
 pub struct LagHistory(Mutex<Seen>);
 
@@ -99,7 +99,7 @@ struct Seen {
     /// In the order of [`GroupEntry::order`].
     groups: Arc<Vec<GroupEntry>>,
     courses: HashMap<String, Course>,
-    /// At most one entry for each committed offset.
+    /// Each group's lag per topic, keyed by topic. At most one entry for each committed offset.
     by_topic: HashMap<Arc<str>, Vec<GroupEntry>>,
 }
 
@@ -114,7 +114,7 @@ impl LagHistory {
         Arc::new(self.entries().iter().map(|it| it.line.clone()).collect())
     }
 
-    /// Times in milliseconds since the epoch, and the lag of a group then.
+    /// Returns a group's lag history as pairs of time (milliseconds since the epoch) and lag.
     pub fn course(&self, group: &str) -> Vec<(i64, f32)> {
         let seen = self.lock();
         let course = seen.courses.get(group);
@@ -139,7 +139,7 @@ impl LagHistory {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Watches until the broker stops.
+    /// Samples the lag of this broker's groups periodically, until the broker stops.
     pub async fn follow(broker: Arc<Broker>) {
         loop {
             let began = Instant::now();
@@ -185,16 +185,16 @@ fn seconds(milliseconds: i64) -> u32 {
     u32::try_from(milliseconds / 1000).unwrap_or_default()
 }
 
-/// A number over time. The older the points are, the fewer are kept.
+/// A time series whose resolution decreases with age.
 #[derive(Debug, Default)]
 struct Course {
-    /// Seconds since the epoch, and the number then.
+    /// Pairs of time (seconds since the epoch) and value.
     points: Vec<(u32, f32)>,
 }
 
 impl Course {
     fn push(&mut self, now_s: u32, value: f32) {
-        // Of a stretch without changes, the two ends are enough.
+        // For a run of equal values, keep only the first and the last point.
         if let [.., before, last] = self.points.as_mut_slice()
             && before.1 == value
             && last.1 == value
@@ -208,8 +208,8 @@ impl Course {
         }
     }
 
-    /// Puts neighbours together that are close to each other for their age. The greater number
-    /// stays, so that no peak is lost.
+    /// Merges adjacent points that are close together relative to their age. The greater value is
+    /// kept, so that no peak is lost.
     fn thin_out(&mut self, now_s: u32) {
         let mut kept: Vec<(u32, f32)> = Vec::with_capacity(POINTS_MAX + 1);
         let mut from_s = 0;

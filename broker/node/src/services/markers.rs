@@ -33,8 +33,8 @@ use super::Broker;
 /// marker is committed when this returns.
 ///
 /// Errors: UNKNOWN_TOPIC_OR_PARTITION if the cluster has no such partition; INVALID_PRODUCER_EPOCH
-/// and TRANSACTION_COORDINATOR_FENCED if another producer or coordinator has gone on with the
-/// transaction. All other errors may pass, and the caller should try again.
+/// and TRANSACTION_COORDINATOR_FENCED if a newer producer or coordinator has taken over the
+/// transaction. All other errors may be transient, and the caller should retry.
 pub async fn write_marker(
     broker: &Arc<Broker>,
     topic: &str,

@@ -10,13 +10,13 @@ use streamgauge_replica::topics::METRICS_TOPIC;
 use super::Broker;
 use super::coordinators::internal_topic;
 
-/// The topic keeps a hundredth of the disk, within these bounds.
+/// The topic's `retention.bytes` is 1% of the disk size, clamped to these bounds.
 const RETENTION_BYTES_MAX: u64 = 256 << 20;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const DAY_MS: u64 = 86_400_000;
 
 impl Broker {
-    /// Fails if this broker is not to create the topic.
+    /// Fails if this broker's configuration disables the metrics topic.
     pub(super) fn check_metrics_topic(&self) -> Result<(), Refusal> {
         let node = &self.node;
         let refuse = |reason: String| Err(Refusal::new(ErrorCode::InvalidTopicException, reason));
@@ -26,7 +26,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Succeeds if the topic exists afterwards.
+    /// Creates the metrics topic. Also succeeds if it already exists.
     pub async fn create_metrics_topic(self: &Arc<Self>) -> Result<(), Refusal> {
         self.check_metrics_topic()?;
         let node = &self.node;
@@ -35,7 +35,7 @@ impl Broker {
             .map_or(RETENTION_BYTES_MAX, |disk| disk.size_bytes() / 100)
             .clamp(SEGMENT_BYTES_MIN, RETENTION_BYTES_MAX);
         let segment_bytes = (retention_bytes / 8).max(SEGMENT_BYTES_MIN);
-        // The cluster's defaults are meant for other topics.
+        // Set these configs explicitly, since the cluster's defaults are meant for other topics.
         let configs = [
             ("cleanup.policy", "delete".to_owned()),
             ("compression.type", "producer".to_owned()),

@@ -1,10 +1,10 @@
-//! The services that request handlers call: groups, transactions, fetch sessions, alerts, the
-//! status of jobs, and what people see of topics.
+//! The services that request handlers call: groups, transactions, fetch sessions, alerts, job
+//! status, and the display of topic contents.
 //!
-//! The services stand on this broker's [`Node`]. The coordinators in
-//! [`streamgauge_coordinators::group`] and [`streamgauge_coordinators::transaction`] know neither:
-//! [`coordinators`] connects them to the partitions that this broker leads, [`markers`] and
-//! [`verify`] to the leaders and coordinators on other brokers.
+//! The services build on this broker's [`Node`]. The coordinators in
+//! [`streamgauge_coordinators::group`] and [`streamgauge_coordinators::transaction`] depend on
+//! neither: [`coordinators`] connects them to the partitions that this broker leads, [`markers`]
+//! and [`verify`] to the leaders and coordinators on other brokers.
 
 pub mod account;
 mod alert_values;
@@ -68,7 +68,7 @@ pub struct Broker {
     pub share_partitions: SharePartitions,
     /// The status of the aggregations that run here.
     pub jobs: Arc<StatusRegistry>,
-    /// Tells people of alerts, if this broker leads the notifier's partition.
+    /// Sends alert notifications, if this broker leads the notifier's partition.
     pub notifier: Notifier,
     /// The results of all aggregations of the cluster.
     pub results: Results,
@@ -76,37 +76,37 @@ pub struct Broker {
     pub registry: Arc<Registry>,
     pub links: Arc<Links>,
     pub fetch_sessions: FetchSessions,
-    /// The registry with the schemas of records: the external one, if there is one.
+    /// The registry used to decode records: the external one, if one is configured.
     pub schemas: Arc<dyn SchemaRegistry>,
-    /// The schemas of the records that the page has shown.
+    /// A cache of the schemas of records that the web UI has shown.
     pub shown_schemas: Schemas,
     pub auto_creations: AutoCreations,
     /// Bytes of large requests that may still be forwarded to the controller.
     pub forwarding: Semaphore,
-    /// The coordinator partitions whose work this broker has taken up.
+    /// The coordinator partitions for which this broker runs a coordinator.
     pub coordinating: Coordinating,
     /// Counts what clients use of their quotas.
     pub throttles: Throttles,
-    /// The same for partitions that are created and deleted.
+    /// Counts what clients use of their quotas for creating and deleting partitions.
     pub mutation_throttles: Throttles,
     pub flows: Flows,
     pub lag_history: LagHistory,
-    /// The sessions of the web UI that began here while the metadata could not take them.
+    /// The web UI sessions that began on this broker while the metadata could not store them.
     pub unstored_sessions: std::sync::Mutex<WebSessions>,
     /// The metrics that clients push to this broker.
     pub telemetry: Telemetry,
     /// The threads that own this broker's partitions.
     pub shards: Vec<ShardHandle>,
-    /// Compacts the logs that are here.
+    /// Compacts this broker's logs.
     pub cleaner: Arc<Cleaner>,
     pub meters: Meters,
-    /// Places for clients that read all metrics.
+    /// Permits that limit concurrent metrics scrapes.
     pub scrapes: Arc<Semaphore>,
     /// Permits for ad hoc queries, and for the short samples that check them.
     pub queries: Arc<Semaphore>,
     pub samples: Arc<Semaphore>,
-    /// Gives a client in this process the Kafka APIs of the cluster, with a caller's rights.
+    /// Creates a transport for an in-process Kafka client, with the given caller's permissions.
     pub transport: fn(&Arc<Broker>, Arc<Caller>) -> Arc<dyn Transport>,
-    /// See [`lag`].
+    /// A cache of record timestamps for [`lag`].
     pub record_times: RecordTimes,
 }

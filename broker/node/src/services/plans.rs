@@ -1,4 +1,4 @@
-//! The jobs of the catalogue, as the routes that describe derived topics need them.
+//! Looks up job plans in the catalogue, for the HTTP routes that describe derived topics.
 
 use std::sync::Arc;
 
@@ -26,9 +26,9 @@ impl Derived {
 
 /// The plans of a job that depend on its sources.
 struct Known {
-    /// `None` if the declaration has errors. Its job says which.
+    /// `None` if the declaration has errors, which the job itself reports.
     derived: Option<Arc<Derived>>,
-    /// Set for a job that is no aggregation, if its rows are time series.
+    /// The plan for charts. Set only if the job does not aggregate but its rows are time series.
     series: Option<Arc<Derived>>,
 }
 
@@ -69,7 +69,7 @@ impl Broker {
         writer_of(&self.source_topic(topic))?.job().cloned()
     }
 
-    /// A topic as the jobs that read it see it.
+    /// Describes a topic as a source, for compiling the jobs that read it.
     pub fn source_topic(&self, topic: &str) -> SourceTopic {
         (self.node.controller).read(|image| declaration_of(image, topic))
     }
@@ -84,7 +84,7 @@ impl Broker {
         ))
     }
 
-    /// The names of all topics with time series or alerts, each in order.
+    /// Returns the names of the topics with time series and of those with alerts, each sorted.
     pub fn derived_topics(&self) -> DerivedTopics {
         let mut found = DerivedTopics::default();
         let mut topics = self.node.topics.all();

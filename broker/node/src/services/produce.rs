@@ -1,5 +1,5 @@
 //! Validates and appends the records of clients. A Kafka client finds each leader itself. For an
-//! HTTP client, the broker that has the request does that, and retries as a producer would.
+//! HTTP client, the receiving broker finds the leader, and retries as a producer would.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,9 +21,9 @@ use streamgauge_replica::topics::{TopicHandle, compression_of};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// The most bytes that are sent to a leader before its answer, unless one batch is larger.
+/// Maximum bytes in flight to a leader, unless a single batch is larger.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
-/// A quarter of the requests and of the bytes that can wait for another broker.
+/// Limits forwarding to a quarter of the requests and bytes that can be queued for another broker.
 const LINK_PERMITS: usize = 64;
 const PERMIT_BYTES: usize = 128 << 10;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -56,7 +56,8 @@ enum Failure {
 /// Writes the records of HTTP clients.
 #[derive(Default)]
 pub struct Producer {
-    /// Room for forwarded batches, by leader. Raft, the controller and jobs use the same links.
+    /// Permits for forwarded batches, by leader. They leave capacity for Raft, the controller and
+    /// jobs, which share the connections.
     links: Mutex<HashMap<i32, Arc<Semaphore>>>,
 }
 
@@ -147,7 +148,8 @@ impl Producer {
     }
 }
 
-/// Adds the offsets of the batches that commit, so that a retry skips them.
+/// Appends batches locally. Adds each committed one's offset to `offsets`, so that a retry skips
+/// it.
 async fn append_here(
     partition: &PartitionHandle,
     batches: &[&Batch],

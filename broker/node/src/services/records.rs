@@ -1,4 +1,4 @@
-//! Records as people look at them: text that is cut if it is long.
+//! Formats records for display, as text that is truncated if it is long.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ use streamgauge_replica::shard::handle::PartitionHandle;
 
 /// The longest key, value or header that is shown whole.
 const TEXT_BYTES_MAX: usize = 4 * 1024;
-/// How much is shown of bytes that are no text.
+/// The number of bytes that are shown of binary data.
 const BINARY_BYTES_MAX: usize = 48;
 /// The longest value that is decoded by its schema.
 pub(super) const ENCODED_BYTES_MAX: usize = 16 << 10;
@@ -30,7 +30,7 @@ pub struct ShownRecord {
     pub value: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub headers: Vec<(String, Option<String>)>,
-    /// The schema id and the rest of a value that seems to have one.
+    /// The schema id and payload, if the value appears to begin with a schema id.
     #[serde(skip)]
     pub encoded: Option<(i32, Bytes)>,
 }
@@ -56,12 +56,12 @@ impl ShownRecord {
     }
 }
 
-/// Cuts a long text, and writes other bytes in hexadecimal.
+/// Formats bytes for display: UTF-8 as text, anything else in hexadecimal. Truncates long input.
 pub fn text(bytes: &[u8]) -> String {
     let shown = &bytes[..bytes.len().min(TEXT_BYTES_MAX)];
     let (text, is_whole) = match std::str::from_utf8(shown) {
         Ok(text) => (text, shown.len() == bytes.len()),
-        // The cut may have gone through a character.
+        // The truncation may have split a multi-byte character.
         Err(error) if shown.len() < bytes.len() && error.error_len().is_none() => {
             let whole = &shown[..error.valid_up_to()];
             (std::str::from_utf8(whole).unwrap_or_default(), false)
@@ -85,8 +85,8 @@ fn hexadecimal(bytes: &[u8]) -> String {
     format!("{digits}{more}({} bytes)", bytes.len())
 }
 
-/// Reads the committed records of a range of offsets, but only as many whole batches as come to
-/// `bytes_max` bytes, or one. Returns the batches and the offset after them.
+/// Reads the committed records in an offset range, in whole batches up to `bytes_max` bytes but at
+/// least one batch. Returns the batches and the offset after them.
 pub async fn read(
     partition: &PartitionHandle,
     offsets: Range<i64>,
@@ -113,8 +113,8 @@ pub fn open(batches: &[Bytes], offsets: &Range<i64>) -> impl Iterator<Item = Bat
     pieces(batches, offsets).flatten()
 }
 
-/// The pieces of the batches that have records of the range. This blocks while it waits for working
-/// memory, so drop each piece before asking for the next.
+/// Iterates over the pieces of the batches that overlap `offsets`. This blocks while it waits for
+/// working memory, so drop each piece before taking the next.
 pub fn pieces(
     batches: &[Bytes],
     offsets: &Range<i64>,

@@ -1,4 +1,4 @@
-//! Carries out what the group coordinator decides about the state of share groups.
+//! Applies the group coordinator's changes to the state of share groups.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -18,12 +18,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Broker, lag};
 
-/// The most partitions of one group that are changed at a time.
+/// Maximum number of one group's partitions that are changed concurrently.
 const CHANGES_AT_ONCE: usize = 32;
-/// Without a controller, the settings that this broker knows must do.
+/// Timeout for catching up with the controller, after which the local settings are used.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The share-partitions as the group coordinator sees them. Ends with the broker.
+/// The group coordinator's access to the share-partitions. It does not keep the broker alive.
 pub struct BrokerShareStore(pub Weak<Broker>);
 
 impl ShareStore for BrokerShareStore {
@@ -50,8 +50,8 @@ impl ShareStore for BrokerShareStore {
     }
 }
 
-/// Unlike `timeout_at` alone, this takes no further step once the deadline has passed, as after a
-/// pause of the process.
+/// Runs `work` until `deadline`. Unlike `timeout_at` alone, this never polls it after the deadline,
+/// as could happen after a pause of the process.
 async fn run_before(deadline: Instant, work: impl Future<Output = ()>) {
     let mut work = pin!(work);
     let checked = poll_fn(|context| match Instant::now() < deadline {
@@ -63,7 +63,7 @@ async fn run_before(deadline: Instant, work: impl Future<Output = ()>) {
 
 type Results = Vec<(PartitionKey, Result<(), Refusal>)>;
 
-/// `results` keeps what was done if the future is dropped.
+/// Applies the changes concurrently. `results` keeps the finished ones if the future is dropped.
 async fn apply_all(broker: &Arc<Broker>, group_id: &str, changes: Changes, results: &mut Results) {
     let is_new = changes.values().any(|it| *it == Change::Initialize);
     let starts_at_end = is_new && starts_at_end(broker, group_id).await;
@@ -84,7 +84,8 @@ async fn apply_all(broker: &Arc<Broker>, group_id: &str, changes: Changes, resul
     }
 }
 
-/// Whether `share.auto.offset.reset` is `latest`. It is often set just before a group first starts.
+/// Whether the group's `share.auto.offset.reset` is `latest`. Catches up with the metadata first,
+/// since the config is often set just before a group first starts.
 async fn starts_at_end(broker: &Broker, group_id: &str) -> bool {
     let node = &broker.node;
     drop(timeout(CATCH_UP_TIME_MAX, node.catch_up()).await);
@@ -104,8 +105,8 @@ async fn apply_one(
     let (partitions, controller) = (&broker.share_partitions, &broker.node.controller);
     let exists = || controller.read(|image| image.topic_by_id(key.topic_id).is_some());
     match change {
-        // The end is fixed before any member has the partition, so none of them misses a record
-        // that is written after its assignment.
+        // Fix the start at the current end offset before any member is assigned the partition, so
+        // that no member misses a record written after its assignment.
         Change::Initialize if starts_at_end && exists() => {
             let end = lag::end_offset(broker, key).await.ok_or_else(|| {
                 let message = "the partition's leader does not answer";
@@ -120,7 +121,7 @@ async fn apply_one(
     }
 }
 
-/// Logs failures, since a member only sees that it gets no partitions.
+/// Converts `results` to outcomes. Logs failures, since a member is only left without partitions.
 fn outcomes(group_id: &str, count: usize, results: Results) -> Outcomes {
     let failed = count - results.iter().filter(|(_, it)| it.is_ok()).count();
     if failed > 0 {

@@ -1,6 +1,5 @@
-//! Decides whether a record has a text, as people see the record: in its key, its headers or its
-//! value, in any letter case, behind JSON's escapes, decoded by its schema, and as hexadecimal
-//! bytes.
+//! Searches a record's key, headers and value for a text, as the record is displayed. The search
+//! ignores letter case, and also matches JSON escapes, schema-decoded values and hexadecimal bytes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,24 +14,24 @@ use streamgauge_protocol::batch::RecordRef;
 
 use super::records::{self, ENCODED_BYTES_MAX, ShownRecord};
 
-/// The longest JSON of a value that is decoded by its schema.
+/// Maximum size of the JSON that a value is decoded to with its schema.
 const DECODED_BYTES_MAX: usize = 256 << 10;
 const TEXT_BYTES_MAX: usize = 500;
-/// The most schemas that one search fetches. Any bytes may look like an id.
+/// Maximum number of schemas that one search fetches, since any bytes may look like a schema id.
 const LOOKUPS_MAX: usize = 16;
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct TextSearch {
-    /// `None` for the empty text, which is in every record.
+    /// `None` for an empty search text, which matches every record.
     pattern: Option<Regex>,
     schemas: Schemas,
-    /// The schemas that records have named, each with whether it was fetched.
+    /// The schema ids found in records, each with whether its fetch has been attempted.
     lookups: Mutex<BTreeMap<i32, bool>>,
 }
 
 impl TextSearch {
-    /// The pattern of a long text takes milliseconds, so this uses a blocking thread.
+    /// Compiles a search on a blocking thread, since a long text takes milliseconds.
     pub async fn compile(text: &str, schemas: Schemas) -> Result<TextSearch, String> {
         let text = text.to_owned();
         let compiled = blocking::run(move || TextSearch::new(&text, schemas)).await;
@@ -58,7 +57,8 @@ impl TextSearch {
         self.pattern.is_none()
     }
 
-    /// Runs `look` on a blocking thread, and once more if its records have named new schemas.
+    /// Runs `look` on a blocking thread. If it finds new schema ids, fetches those and runs it
+    /// again.
     pub async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         registry: &dyn SchemaRegistry,
@@ -76,7 +76,7 @@ impl TextSearch {
             if fetches.is_empty() {
                 return found.map_err(|error| error.to_string());
             }
-            // Without its schema, a value is shown and searched as it is.
+            // Ignore a timeout: without its schema, a value is shown and searched undecoded.
             drop(tokio::time::timeout(LOOKUP_TIME_MAX, join_all(fetches)).await);
         }
     }
@@ -98,7 +98,8 @@ impl TextSearch {
                 .is_some_and(|json| pattern.is_match(json.as_bytes()))
     }
 
-    /// Shows the value as JSON if its schema is known. Call this within [`TextSearch::run`].
+    /// Replaces the value with its JSON if its schema is known. Call this within
+    /// [`TextSearch::run`].
     pub fn decode(&self, record: &mut ShownRecord) {
         if let Some((id, payload)) = record.encoded.take()
             && let Some(json) = self.to_json(id, &payload)
@@ -126,7 +127,8 @@ impl TextSearch {
     }
 }
 
-/// A pattern for the bytes that a text such as `00 ff` shows. A single pair is more often a number.
+/// Returns a pattern for the bytes that hexadecimal text such as `00 ff` denotes. A single pair of
+/// digits yields `None`, since it is more often a number.
 fn as_bytes(text: &str) -> Option<String> {
     let is_pair = |it: &str| it.len() == 2 && it.bytes().all(|digit| digit.is_ascii_hexdigit());
     let pairs = Vec::from_iter(text.split(' '));

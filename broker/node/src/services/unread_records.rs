@@ -1,7 +1,7 @@
-//! Tells replicas how far the jobs have read them, so that retention deletes nothing unread.
+//! Publishes to replicas how far the jobs have read them, so that retention deletes nothing unread.
 //!
-//! A replica asks only if it has expired records. A job that does not report its position has read
-//! nothing.
+//! A replica requests this only if it has expired records. A job that does not report its position
+//! counts as having read nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use streamgauge_replica::topics::TopicHandle;
 use super::Broker;
 
 impl Broker {
-    /// Runs until the broker stops.
+    /// Periodically publishes the jobs' positions to waiting replicas, until the broker stops.
     pub async fn release_read_records(self: Arc<Self>) {
         let interval = self.node.config.log_retention_check_interval_ms;
         let interval = Duration::from_millis(interval.unsigned_abs());

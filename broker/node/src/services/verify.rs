@@ -1,4 +1,4 @@
-//! Asking a transaction's coordinator whether a partition belongs to it (KIP-890).
+//! Verifies with a transaction's coordinator that a partition is part of the transaction (KIP-890).
 //!
 //! ```text
 //! request   transactional id u16 length │ bytes │ producer id i64 │ producer epoch i16 │
@@ -33,8 +33,8 @@ struct VerifyRequest {
 /// Checks that the producer's transaction is open in this epoch and contains the partition. With
 /// `add` the partition becomes part of the transaction (transaction version 2).
 ///
-/// Errors: those of the coordinator, and NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE while it
-/// changes.
+/// Errors: those that the coordinator returns, and NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE
+/// while the coordinator moves.
 pub async fn verify(
     broker: &Arc<Broker>,
     transactional_id: &str,
@@ -76,15 +76,15 @@ pub async fn verify(
     cluster.ask_code(led.leader, &request, patience).await
 }
 
-/// Maximum number of guards that a request asks the coordinator about. One marker is to be
-/// expected, and with it a second guard. A client that keeps writing markers must not keep a
-/// request here for ever.
+/// Maximum number of guards that one request verifies with the coordinator. One marker, and hence a
+/// second guard, is normal. A client that keeps writing markers must not hold up a request for
+/// ever.
 const GUARDS_MAX: usize = 8;
 
-/// Finds the guard to append with. The partition gives a guard out, then the coordinator is asked,
-/// then the partition is asked for the guard again: meanwhile the marker of the producer's previous
-/// transaction may have been written, which makes the first guard void. Once the coordinator has
-/// agreed, no other marker comes.
+/// Finds the verification guard to append with. The partition issues a guard, the coordinator
+/// verifies the transaction, and then the guard is read again: the marker of the producer's
+/// previous transaction may have been written meanwhile, which invalidates the first guard. Once
+/// the coordinator has confirmed the transaction, no other marker arrives.
 #[derive(Debug, Default)]
 pub struct GuardSearch {
     asked_for: Option<VerificationGuard>,
@@ -94,14 +94,14 @@ pub struct GuardSearch {
 /// The next step of a [`GuardSearch`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Search {
-    /// Ask the coordinator, and look again.
+    /// Verify with the coordinator, then read the partition's guard again.
     Ask,
     /// Append with this guard, or with none if the transaction is already open in the partition.
     Found(Option<VerificationGuard>),
 }
 
 impl GuardSearch {
-    /// Decides the next step, given the guard that the partition gives out now.
+    /// Decides the next step, given the partition's current guard.
     pub fn look(&mut self, given_out: Option<VerificationGuard>) -> Search {
         let is_done =
             given_out.is_none() || given_out == self.asked_for || self.asked >= GUARDS_MAX;
@@ -114,7 +114,7 @@ impl GuardSearch {
     }
 }
 
-/// Answers the request of another broker.
+/// Handles a verification request from another broker.
 pub async fn serve(broker: &Arc<Broker>, request: Bytes) -> Bytes {
     let code = match decode(request) {
         Some(verification) => ask_here(broker, verification).await.err(),
@@ -151,8 +151,8 @@ fn encode(verification: &VerifyRequest) -> Bytes {
     bytes.freeze()
 }
 
-/// Transactional ids and topic names come from fields of Kafka's requests that are no longer than
-/// this.
+/// Writes a string with a `u16` length prefix. Transactional ids and topic names always fit, since
+/// their fields in Kafka's requests are no longer.
 fn put_text(bytes: &mut BytesMut, text: &str) {
     bytes.put_u16(u16::try_from(text.len()).unwrap_or(u16::MAX));
     bytes.put_slice(text.as_bytes());

@@ -1,9 +1,10 @@
-//! Metrics that clients push (KIP-714): which clients are to push what, and what they have pushed.
+//! Client telemetry (KIP-714): the subscriptions of clients, and the metrics that they have pushed.
 //!
-//! A client asks for its subscription and gets the wanted metrics, an interval and a number, which
-//! it names when it pushes. The number follows from the subscription and the client alone, so any
-//! broker knows it. When a subscription has changed, the number is unknown, and the client asks
-//! again. The rules and codes are those of Kafka's `ClientMetricsManager`.
+//! A client requests its subscription and receives the metrics to push, an interval and a
+//! subscription id, which it sends with each push. The id is derived only from the subscription and
+//! the client, so any broker can compute it. After a subscription changes, the old id is rejected
+//! and the client requests it again. The rules and error codes follow Kafka's
+//! `ClientMetricsManager`.
 //!
 //! Nothing here is replicated: a client that goes to another broker pushes its metrics there.
 
@@ -23,16 +24,16 @@ use uuid::Uuid;
 use otlp::Pushed;
 use report::Report;
 
-/// As many clients as Kafka remembers. Beyond that, the one that was silent for longest is
-/// forgotten, of those without metrics if there are any.
+/// Maximum number of tracked clients, as in Kafka. Beyond it, the least recently active client is
+/// evicted, preferably one without metrics.
 const CLIENTS_MAX: usize = 16_384;
-/// Memory for the metrics of all clients.
+/// Memory limit for the metrics of all clients together.
 const REPORT_BYTES_MAX: usize = 64 << 20;
-/// A client that has not pushed for three intervals is gone, but not before this time.
+/// A client expires after three push intervals without activity, but no sooner than this.
 const SILENCE_MS_MIN: i64 = 60_000;
-/// Longer names of clients are cut off.
+/// Client ids, software names and software versions are truncated to this length.
 const NAME_CHARS_MAX: usize = 256;
-/// Stands for all metrics.
+/// The subscription entry that matches all metrics.
 const ALL: &str = "*";
 
 /// The subscriptions of the cluster, by name, as the metadata has them.
@@ -60,7 +61,7 @@ impl Client {
         }
     }
 
-    /// Clients choose their names, so they may be of any length.
+    /// Truncates the client's id, software name and version, which it may send at any length.
     fn bounded(mut self) -> Client {
         for name in [
             &mut self.client_id,
@@ -75,16 +76,16 @@ impl Client {
     }
 }
 
-/// What a client is to push.
+/// A client's effective subscription: the metrics to push, and the push interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
     pub subscription_id: i32,
-    /// The beginnings of names. Empty: nothing.
+    /// Metric name prefixes. If empty, the client pushes nothing.
     pub metrics: Vec<String>,
     pub interval_ms: i32,
 }
 
-/// What a push says besides its metrics.
+/// The fields of a push request, apart from its metrics.
 #[derive(Debug, Clone, Copy)]
 pub struct Push {
     pub instance_id: Uuid,
@@ -103,22 +104,22 @@ pub struct Reporting {
 #[derive(Debug)]
 struct Instance {
     client: Client,
-    /// See [`State::version`].
+    /// The [`State::version`] from which `wanted` was computed.
     version: u64,
     wanted: Wanted,
     asked_at_ms: i64,
     pushed_at_ms: i64,
     has_ended: bool,
-    /// After some errors, a client may ask at once.
+    /// Set after some errors, to let the client request its subscription again without throttling.
     may_ask: bool,
     expires_at_ms: i64,
     report: Option<Arc<Report>>,
-    /// From then on, the report is too old to be shown.
+    /// The time at which `report` becomes too old to be shown.
     report_until_ms: i64,
 }
 
 impl Instance {
-    /// A client that says nothing is gone after this time.
+    /// The period of inactivity after which the client expires.
     fn silence_ms(&self) -> i64 {
         let silence_ms = i64::from(self.wanted.interval_ms) * 3;
         silence_ms.max(SILENCE_MS_MIN)
@@ -132,14 +133,14 @@ struct State {
     /// Counts the changes of the subscriptions.
     version: u64,
     instances: HashMap<Uuid, Instance>,
-    /// With so many clients, those that have gone are looked for.
+    /// The number of clients at which the next new client triggers a scan for expired ones.
     look_at_length: usize,
-    /// About the memory of all reports.
+    /// The approximate memory size of all reports.
     bytes: usize,
     left_out: u64,
 }
 
-/// The clients that ask this broker. Times are in milliseconds since the epoch.
+/// The telemetry state of this broker's clients. Times are in milliseconds since the epoch.
 #[derive(Debug, Default)]
 pub struct Telemetry(Mutex<State>);
 
@@ -148,7 +149,7 @@ impl Telemetry {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells a client what to push.
+    /// Returns a client's subscription. Fails if the client requests it again too soon.
     pub fn ask(
         &self,
         instance_id: Uuid,
@@ -168,7 +169,7 @@ impl Telemetry {
         Ok(instance.wanted.clone())
     }
 
-    /// Decides whether a client may push now, and returns what it is to push.
+    /// Checks that a client may push at this time, and returns its subscription.
     pub fn accept(
         &self,
         push: Push,
@@ -182,8 +183,8 @@ impl Telemetry {
         if has_ended {
             return Err(ErrorCode::InvalidRequest);
         }
-        // The first push comes earlier than the interval says, so that clients which start
-        // together do not push together.
+        // Accept the first push before the interval has passed: it is sent early, so that clients
+        // which start together do not push together.
         let is_first = instance.asked_at_ms > instance.pushed_at_ms;
         let last_ms = instance.asked_at_ms.max(instance.pushed_at_ms);
         let has_waited = now_ms.saturating_sub(last_ms) >= i64::from(instance.wanted.interval_ms);
@@ -197,20 +198,20 @@ impl Telemetry {
             return Err(ErrorCode::UnknownSubscriptionId);
         }
         if push.is_last {
-            // Time enough for somebody to read the last values.
+            // Keep the client long enough for its last values to be scraped.
             instance.expires_at_ms = now_ms.saturating_add(SILENCE_MS_MIN);
         }
         Ok(instance.wanted.clone())
     }
 
-    /// Notes that a client has used a compression that it cannot use, so that it may ask again.
+    /// Lets a client request its subscription again at once, after an unsupported compression type.
     pub fn let_ask(&self, instance_id: Uuid) {
         if let Some(instance) = self.state().instances.get_mut(&instance_id) {
             instance.may_ask = true;
         }
     }
 
-    /// Keeps what a client has pushed, in place of what it had pushed before.
+    /// Stores the metrics that a client has pushed, replacing its previous ones.
     pub fn keep(&self, instance_id: Uuid, wanted: &Wanted, pushed: Pushed, now_ms: i64) {
         let room = {
             let state = self.state();
@@ -219,8 +220,9 @@ impl Telemetry {
             let others = state.bytes - before.map_or(0, |report| report.bytes);
             REPORT_BYTES_MAX.saturating_sub(others)
         };
-        // This takes a while, and network threads wait for the lock. Two clients at a time may get
-        // the same room, which is not much: a push has a limit of its own.
+        // Build the report without the lock, since this is slow and network threads wait for the
+        // lock. Concurrent pushes may claim the same free memory, but each push has its own size
+        // limit.
         let report = Report::new(pushed, &wanted.metrics, room);
         let bytes = report.bytes;
         let mut state = self.state();
@@ -236,7 +238,8 @@ impl Telemetry {
         drop(before);
     }
 
-    /// The clients that push their metrics, and how many values found no room so far.
+    /// Returns the clients with current metrics, and the total of values dropped for lack of
+    /// memory.
     pub fn reporting(&self, now_ms: i64) -> (Vec<Reporting>, u64) {
         let mut state = self.state();
         state.forget(|instance| instance.expires_at_ms <= now_ms);
@@ -254,8 +257,7 @@ impl Telemetry {
 }
 
 impl State {
-    /// Finds a client, or gets to know it. If the subscriptions have changed, what it is to push is
-    /// decided anew.
+    /// Finds or registers a client. Recomputes its subscription if the subscriptions have changed.
     fn instance(
         &mut self,
         instance_id: Uuid,
@@ -265,7 +267,7 @@ impl State {
     ) -> &mut Instance {
         if !Arc::ptr_eq(&self.source, subscriptions) {
             self.source = Arc::clone(subscriptions);
-            // The controller takes only valid ones.
+            // Errors can be ignored, since the controller accepts only valid subscriptions.
             let valid = subscriptions
                 .values()
                 .filter_map(|one| Subscription::read(one).ok());
@@ -318,7 +320,7 @@ impl State {
         self.bytes -= report.map_or(0, |report| report.bytes);
     }
 
-    /// A client may go on asking what to push long after it has pushed something.
+    /// Drops stale reports, since a client may keep requesting its subscription without pushing.
     fn forget_old_reports(&mut self, now_ms: i64) {
         for instance in self.instances.values_mut() {
             if instance.report_until_ms <= now_ms
@@ -341,7 +343,7 @@ impl State {
     }
 }
 
-/// Puts together what all subscriptions want of a client.
+/// Merges all subscriptions that match a client into its effective subscription.
 fn wanted(subscriptions: &[Subscription], instance_id: Uuid, client: &Client) -> Wanted {
     let mut metrics = BTreeSet::new();
     let mut interval_ms = PUSH_INTERVAL_MS;

@@ -9,15 +9,15 @@
 //! KeyValue          1 key │ 2 value: 1 text │ 2 boolean │ 3 integer │ 4 double
 //! ```
 //!
-//! The numbers are those of protobuf's fields. Whatever is not here is skipped: clients send only
-//! gauges and sums. The bytes come from clients, and nothing in them is trusted.
+//! The numbers are protobuf field numbers. All other fields are skipped: clients send only gauges
+//! and sums. The bytes come from clients and are untrusted.
 
 use streamgauge_ingest::otlp::wire::{self, Fields, Value};
 
-/// What a client has pushed.
+/// The decoded contents of one push.
 #[derive(Debug, Default, PartialEq)]
 pub struct Pushed {
-    /// What the client says of itself, such as its consumer group.
+    /// The client's resource attributes, such as its consumer group.
     pub resource: Vec<(String, String)>,
     pub metrics: Vec<Metric>,
 }
@@ -68,7 +68,7 @@ pub fn read(bytes: &[u8]) -> Result<Pushed> {
     Ok(pushed)
 }
 
-/// Returns `None` for other kinds than gauges and sums.
+/// Decodes a `Metric`. Returns `None` unless it is a gauge or a sum.
 fn read_metric(bytes: &[u8]) -> Result<Option<Metric>> {
     const GAUGE: u32 = 5;
     const SUM: u32 = 7;
@@ -161,7 +161,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A field that holds bytes. All are short.
+    /// Encodes a length-delimited protobuf field. The field number must fit in a one-byte tag.
     fn field(number: u8, content: &[u8]) -> Vec<u8> {
         let mut length = content.len();
         let mut bytes = vec![number << 3 | 2];
@@ -181,7 +181,7 @@ pub(super) mod tests {
         )
     }
 
-    /// What a client pushes: a metric for each name, with the label `node`, and 7 as its value.
+    /// Encodes a push with one metric for each name, each with the label `node` and the value 7.
     pub fn pushed(names: &[&str]) -> Vec<u8> {
         let value = [&[4 << 3 | 1][..], &7.0f64.to_le_bytes()].concat();
         let point = field(1, &[value, attribute(7, "node", "1")].concat());

@@ -1,22 +1,22 @@
-//! What a client has pushed, as Prometheus wants it.
+//! Converts the metrics that a client has pushed to valid Prometheus names and labels.
 //!
 //! `org.apache.kafka.producer.record.send.total` becomes `kafka_client_producer_record_send_total`.
-//! All names begin with `kafka_client_`, so that no client can write into metrics of the broker.
-//! One line that is wrong would cost all of them: Prometheus then takes nothing from this broker.
+//! All names begin with `kafka_client_`, so that no client can overwrite the broker's metrics. A
+//! single invalid line would make Prometheus reject the whole scrape of this broker.
 
 use std::collections::BTreeMap;
 
 use super::otlp::Pushed;
 
 const PREFIX: &str = "kafka_client_";
-/// Kafka's own metrics begin with this, and those of other makers with their own name.
+/// The prefix of Kafka's own metrics. Other vendors use their own name.
 const KAFKA: &str = "org.apache.kafka.";
-/// The suffix that Prometheus wants for counters.
+/// The suffix that Prometheus expects on counters.
 pub const TOTAL: &str = "_total";
-/// The broker's own metric about clients, whose name begins like theirs.
+/// The broker's own metric about clients, which shares the prefix of client metrics.
 pub const INFO: &str = "kafka_client_info";
 
-/// About the memory that a value takes besides its texts.
+/// The approximate memory overhead of a value, excluding its strings.
 const VALUE_BYTES: usize = 96;
 
 pub type Labels = Vec<(String, String)>;
@@ -24,13 +24,13 @@ pub type Labels = Vec<(String, String)>;
 /// The latest metrics of one client.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// What the client says of itself, such as its consumer group.
+    /// The client's resource attributes, such as its consumer group.
     pub resource: BTreeMap<String, String>,
-    /// By the names that their values have in `/metrics`.
+    /// The metrics, keyed by their names in `/metrics`.
     pub metrics: BTreeMap<String, Reported>,
-    /// About the memory that all of this takes.
+    /// The approximate memory size of the report.
     pub bytes: usize,
-    /// Values that found no room.
+    /// The number of values that were dropped because of the memory limit.
     pub left_out: u64,
 }
 
@@ -39,12 +39,12 @@ pub struct Reported {
     /// The name that the client gave.
     pub original: String,
     pub is_counter: bool,
-    /// By labels, so that none are there twice.
+    /// The values, keyed by label set, so that no series appears twice.
     pub values: BTreeMap<Labels, f64>,
 }
 
 impl Report {
-    /// Takes the metrics whose names begin with one of `wanted`, as long as they fit.
+    /// Builds a report of the metrics that match a prefix in `wanted`, up to `bytes_max`.
     pub fn new(pushed: Pushed, wanted: &[String], bytes_max: usize) -> Report {
         let mut report = Report::default();
         for (name, value) in pushed.resource {
@@ -68,7 +68,7 @@ impl Report {
                 is_counter: metric.is_counter,
                 values: BTreeMap::new(),
             });
-            // Another metric may have got the name already, such as `a-b` before `a.b`.
+            // Skip a metric whose exposed name is already taken, as `a.b` would be by `a-b`.
             if reported.original != metric.name || reported.is_counter != metric.is_counter {
                 continue;
             }
@@ -100,12 +100,12 @@ impl Report {
 /// The labels that the broker gives to each value.
 pub const OWN_LABELS: [&str; 2] = ["client_instance_id", "client_id"];
 
-/// Whether a client may use the label. Prometheus keeps names with two underscores for itself.
+/// Whether a client may use the label. Prometheus reserves names that begin with `__`.
 fn is_label(name: &str) -> bool {
     !name.is_empty() && !name.starts_with("__") && !OWN_LABELS.contains(&name)
 }
 
-/// The name that the values have in `/metrics`.
+/// Converts a client's metric name to its name in `/metrics`.
 fn exposed(name: &str, is_counter: bool) -> String {
     let mut name = format!(
         "{PREFIX}{}",
@@ -117,7 +117,7 @@ fn exposed(name: &str, is_counter: bool) -> String {
     name
 }
 
-/// A name as Prometheus allows it.
+/// Converts a name to lower case and to the characters that Prometheus allows.
 fn plain(name: &str) -> String {
     let letters = name.chars().map(|letter| match letter {
         letter if letter.is_ascii_alphanumeric() => letter.to_ascii_lowercase(),

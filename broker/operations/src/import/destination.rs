@@ -1,5 +1,5 @@
-//! The topic of an import: the conventions of its records, the rows that it has already, and the
-//! configs that old times need.
+//! The destination topic of an import: the conventions of its records, the rows that it already
+//! has, and the configs needed for old timestamps.
 
 use std::collections::BTreeSet;
 
@@ -29,10 +29,10 @@ pub struct Destination {
     pub changes: Vec<String>,
     exists: bool,
     pub(super) found: Found,
-    /// The ledger once the files that have been planned are written, and their number.
+    /// The ledger as it will be once the planned files are written, and the number of those files.
     planned: Ledger,
     planned_files: usize,
-    /// Reads the rows that a file may repeat.
+    /// Reads stored rows, to find those that a file repeats.
     consumer: Option<Consumer>,
     is_compacted: bool,
 }
@@ -40,13 +40,14 @@ pub struct Destination {
 /// The rows of a file that the topic lacks.
 #[derive(Debug, Default)]
 pub struct Pending {
-    /// That of an unfinished import, that of the rows after it, or both.
+    /// The ledger entries to write: an unfinished import, a new import of the rows after it, or
+    /// both.
     pub(super) entries: Vec<Entry>,
-    /// The later rows that another file has had.
+    /// The numbers of the rows to skip because another file already supplied them.
     pub(super) skipped: BTreeSet<u64>,
     /// The number of rows that are written already.
     pub known: u64,
-    /// Once a later file has needed them: the event times and the digests of the rows to write.
+    /// The event times and digests of the rows to write, computed when a later file needs them.
     digests: Option<Vec<(i64, u64)>>,
 }
 
@@ -66,7 +67,7 @@ impl Pending {
     }
 }
 
-/// What a sender must know of its topic.
+/// The topic properties that a sender needs.
 pub(super) struct Topic {
     pub name: String,
     pub partitions: i32,
@@ -130,7 +131,8 @@ impl Destination {
         let whole = beginnings.last().copied().unwrap_or_default();
         let earlier = self.planned.find(&beginnings).cloned();
         let earlier = earlier.filter(|it| !options.force || it.file == whole && !it.is_done());
-        // Such an import goes on as a new one, which finds its own rows among the stored ones.
+        // Restart an unfinished import that skipped rows. The new import finds its written rows by
+        // comparison with the stored ones.
         let earlier = earlier.filter(|it| it.is_done() || !it.skips_rows);
         let mut pending = Pending::default();
         let covered = match &earlier {
@@ -151,7 +153,7 @@ impl Destination {
         }
         let period = file.report.period_ms.as_ref();
         let period_ms = period.map(|it| (*it.start(), *it.end()));
-        // In a compacted topic, a repeated row only replaces its key.
+        // Skip the comparison for a compacted topic, where a repeated row only replaces its key.
         let is_compared = covered < rows && !options.force && !self.is_compacted;
         let shared = period_ms.and_then(|it| self.shared_period(it, &beginnings));
         if let Some(shared) = shared.filter(|_| is_compared) {
@@ -183,7 +185,7 @@ impl Destination {
         Ok(pending)
     }
 
-    /// The rest of an import must number and partition the rows as its beginning did.
+    /// Fails unless resuming the import would number and partition the rows as `earlier` did.
     fn check_resumable(
         &self,
         earlier: &Entry,
@@ -208,7 +210,7 @@ impl Destination {
         Err(Error::Invalid(format!("its unfinished import {cause}")))
     }
 
-    /// The number of rows that a release without a ledger has imported.
+    /// The number of the file's rows that were imported by an older release, which kept no ledger.
     fn known_without_ledger(&self, file: &mut Reader) -> Result<u64, Error> {
         let files = &self.found.last.files;
         if files.is_empty() {
@@ -228,8 +230,8 @@ impl Destination {
         shared.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
     }
 
-    /// The numbers of the rows in this period that the topic has, or gets from the files `before`.
-    /// The file's first rows, up to `imported`, are not among them.
+    /// Returns the numbers of the file's rows in this period that the topic already has, or will
+    /// get from the files `before`. Excludes the first `imported` rows.
     fn repeated_rows<'b>(
         &mut self,
         file: &mut Reader,
@@ -284,7 +286,7 @@ impl Destination {
         }
     }
 
-    /// Notes the warnings and the changes of an import, and fails as it would. Changes nothing.
+    /// A dry run: collects an import's warnings and topic changes, and fails as the import would.
     pub async fn preview(
         &mut self,
         client: &mut Client,
@@ -424,8 +426,8 @@ impl Destination {
     }
 }
 
-/// The number, the event time and the digest of each row in a period, up to one more than
-/// [`ROWS_MAX`].
+/// Returns the row number, event time and digest of each row in a period. Stops collecting at one
+/// more than [`ROWS_MAX`].
 fn rows_of(file: &mut Reader, (from_ms, to_ms): (i64, i64)) -> Result<Vec<(u64, i64, u64)>, Error> {
     let (mut rows, mut number) = (Vec::new(), 0);
     file.read(|record| {

@@ -1,4 +1,4 @@
-//! Asks the jobs that read a topic whether they have dropped imported records as late.
+//! Checks whether the jobs that read a topic have dropped imported records as late.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::sources::Sources;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The accounts of the jobs before an import. Jobs that the user may not describe are missing.
+/// The jobs' offset statistics before an import. Omits jobs that the user may not describe.
 pub struct LateRecords(Vec<(String, Account)>);
 
 #[derive(serde::Deserialize)]
@@ -40,7 +40,8 @@ impl LateRecords {
         LateRecords(jobs)
     }
 
-    /// A warning for each job that has dropped records since `written` ones were sent.
+    /// Returns a warning for each job that has dropped late records. `written` is the import's
+    /// size.
     pub async fn warnings(self, client: &mut Client, written: u64) -> Vec<String> {
         let (end, mut warnings) = (Instant::now() + WAIT_MAX, Vec::new());
         for (job, before) in self.0 {

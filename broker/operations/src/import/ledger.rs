@@ -1,11 +1,12 @@
-//! The files that a topic has imported, and how far. No I/O.
+//! Tracks which files have been imported into a topic, and how far. No I/O.
 //!
 //! An import sends rounds of consecutive rows, one round at a time and one batch for each
 //! partition. A batch is stored whole or not at all, so its last record carries the [`Progress`]
-//! that holds once it is stored. Merging all stored progress, in any order, tells exactly which
-//! rows are written. Some rounds are checkpoints with all files, so that a lookup can stop there.
+//! that holds once it is stored. Merging all stored progress, in any order, gives exactly the rows
+//! that are written. Some rounds are checkpoints that list all files, so a lookup can stop there.
 //!
-//! A transaction would need further ACLs, and show aborted rows to `read_uncommitted` consumers.
+//! Transactions are not used: they would need more ACLs, and expose aborted rows to
+//! `read_uncommitted` consumers.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ pub(super) const FILES_MAX: usize = 1000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Entry {
-    /// Ascends with the imports.
+    /// The import's sequence number. Later imports have higher ids.
     pub id: u64,
     pub file: Fingerprint,
     pub rows: u64,
@@ -30,14 +31,15 @@ pub(super) struct Entry {
     /// The key column and the number of partitions, which select each row's partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partitioning: Option<(String, i32)>,
-    /// The rows up to this one are written. Rows count from 1.
+    /// All rows up to and including this row number are written. Rows count from 1.
     pub written: u64,
-    /// By partition, the later row up to which its own rows are written.
+    /// For each partition that is ahead of `written`: the row up to which its rows are written.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ahead: BTreeMap<i32, u64>,
     /// The CRC-32 of the last record, once that is written.
     pub last_crc: Option<u32>,
-    /// True if rows were left out, which another file had. `rows` is then the last one to write.
+    /// True if rows were skipped because another file had them. `rows` is then the last row to
+    /// write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_rows: bool,
 }
@@ -51,14 +53,15 @@ impl Entry {
         row <= self.written || self.ahead.get(&partition).is_some_and(|it| row <= *it)
     }
 
-    /// The entry once a round up to `row` is stored.
+    /// Returns the entry as it will be once a round that ends at `row` is stored.
     pub fn after(&self, row: u64) -> Entry {
         let mut after = self.clone();
         after.merge_progress(row, []);
         after
     }
 
-    /// What a partition's batch tells, in a round of so many `batches` up to `row`.
+    /// Returns the entry for the header of `partition`'s batch, in a round of `batches` batches
+    /// that ends at `row`.
     pub fn header(&self, row: u64, partition: i32, batches: usize) -> Entry {
         let own = Entry {
             ahead: BTreeMap::from([(partition, row)]),
@@ -81,7 +84,7 @@ impl Entry {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Progress {
-    /// Ascends over all imports of the topic.
+    /// The round number, which increases across all imports into the topic.
     pub round: u64,
     pub entries: Vec<Entry>,
     /// True if the entries include all progress of earlier rounds.
@@ -130,14 +133,14 @@ impl Ledger {
             .saturating_add(1)
     }
 
-    /// The latest import of the longest of these beginnings of a file.
+    /// Finds the latest import of the longest known file prefix among `beginnings`.
     pub fn find(&self, beginnings: &[Fingerprint]) -> Option<&Entry> {
         let known = self.entries().filter(|it| beginnings.contains(&it.file));
         known.max_by_key(|it| (it.file, it.id))
     }
 
-    /// Newest first, and last the earlier forms of grown files, so that a log that is imported
-    /// each minute displaces no other file.
+    /// Returns the entries in order of retention priority: newest first, but superseded entries of
+    /// grown files last, so that a log that is imported every minute evicts no other file.
     fn most_useful(&self) -> Vec<&Entry> {
         let continued = BTreeSet::from_iter(self.entries().filter_map(|it| it.continues));
         let mut entries = Vec::from_iter(self.entries());
@@ -145,8 +148,8 @@ impl Ledger {
         entries
     }
 
-    /// The progress of the next round that brings `entry`. A checkpoint has the other files too,
-    /// as far as they fit into `checkpoint_bytes`.
+    /// Builds the next round's progress, which contains `entry`. A checkpoint also lists the other
+    /// files, as far as they fit into `checkpoint_bytes`.
     pub fn progress(&self, entry: Entry, checkpoint_bytes: Option<usize>) -> Progress {
         let mut entries = vec![entry];
         if let Some(mut room) = checkpoint_bytes {

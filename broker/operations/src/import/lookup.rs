@@ -21,7 +21,8 @@ pub(super) const HEADER: &str = "streamgauge.import";
 /// The header of each batch's last record, with a [`Progress`].
 pub(super) const PROGRESS_HEADER: &str = "streamgauge.import.progress";
 pub(super) const TYPES_MAX: usize = 1000;
-/// So many of the newest records of each partition give types. Further steps are longer.
+/// The number of each partition's newest records that are sampled for types. Later reads are
+/// larger.
 const SAMPLE_RECORDS: i64 = 200;
 const STEP_RECORDS_MAX: i64 = 50_000;
 /// A lookup reads no more than this, unless it has found imports but not their last checkpoint.
@@ -32,11 +33,11 @@ const PARSED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct LastImport {
-    /// The round, which orders the headers of different partitions.
+    /// The round number, which orders the headers of different partitions.
     pub number: u64,
     #[serde(flatten)]
     pub conventions: Conventions,
-    /// The files of releases without a ledger, as they were on disk.
+    /// Fingerprints of the raw files that were imported by older releases, which kept no ledger.
     #[serde(default)]
     pub files: Vec<Fingerprint>,
 }
@@ -47,7 +48,7 @@ pub(super) struct Found {
     pub ledger: Ledger,
     pub partitions: i32,
     pub has_records: bool,
-    /// The fields of the newest records. `None` for one with several types.
+    /// The types of the newest records' fields. `None` for a field with several types.
     pub sampled: BTreeMap<String, Option<Type>>,
     pub has_other_format: bool,
     pub bytes_read: usize,
@@ -56,7 +57,7 @@ pub(super) struct Found {
 struct Cursor {
     partition: TopicPartition,
     unread: Range<i64>,
-    /// The earliest round among the records behind `unread`.
+    /// The earliest round among the records read so far, which follow `unread`.
     round: u64,
 }
 
@@ -78,7 +79,7 @@ impl Found {
             let end = consumer.end_offset(&partition).await?;
             found.partitions += 1;
             found.has_records |= end > 0;
-            // The first record tells whether the topic has imports, however deep they lie.
+            // Read the first record too: it reveals imports, however far back they are.
             let first = start..(end - SAMPLE_RECORDS).min(start + 1);
             found.read(&mut consumer, &partition, first, false).await?;
             cursors.push(Cursor {
@@ -118,7 +119,8 @@ impl Found {
         Ok((found, consumer))
     }
 
-    /// Returns the earliest round at these offsets.
+    /// Collects import headers, and types if `is_sample`, from `offsets`. Returns their earliest
+    /// round.
     async fn read(
         &mut self,
         consumer: &mut Consumer,
@@ -158,11 +160,11 @@ impl Found {
         Ok(earliest)
     }
 
-    /// Returns the round of the record, if it has one.
+    /// Merges a record's import headers. Returns its round, or `u64::MAX` if it has none.
     fn add_headers(&mut self, record: &RecordRef<'_>) -> u64 {
         let mut progress = header::<Progress>(record, PROGRESS_HEADER);
         if let Some(mut import) = header::<LastImport>(record, HEADER) {
-            // Without a ledger, each header had all that was known.
+            // A header from a release without a ledger has the full state, so it is a checkpoint.
             progress.get_or_insert(Progress {
                 round: import.number,
                 entries: Vec::new(),
@@ -206,14 +208,14 @@ impl Found {
     }
 }
 
-/// The timestamps and the digests of the topic's records in a period, or one more than
-/// [`ROWS_MAX`] of them.
+/// Returns the timestamps and digests of the topic's records in a period. Stops reading once it has
+/// more than [`ROWS_MAX`].
 pub(super) async fn rows_in(
     consumer: &mut Consumer,
     topic: &str,
     (from_ms, to_ms): (i64, i64),
 ) -> Result<Vec<(i64, u64)>, OperationError> {
-    // Earlier event times have the timestamp 0.
+    // Records with event times before 1970 are stored with timestamp 0.
     let period = from_ms.max(0)..=to_ms.max(0);
     consumer.unassign_all();
     consumer

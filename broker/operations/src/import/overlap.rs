@@ -9,11 +9,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde_json::value::RawValue;
 
-/// The most rows of an overlap that are compared, on either side.
+/// Maximum number of overlapping rows to compare, for the file and for the topic each.
 pub(super) const ROWS_MAX: usize = 20_000_000;
 
-/// Stands for the JSON of a row, within one run of the program. The order of its columns, those
-/// that are NULL, and zeros at the end of a fraction make no difference.
+/// Hashes a row's JSON, ignoring column order, NULL columns and trailing zeros in fractions. The
+/// hash is stable only within one run of the program.
 pub(super) fn digest(json: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     let Ok(columns) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(json) else {
@@ -41,8 +41,8 @@ pub(super) enum Overlap {
     Unclear { equal: usize, rows: usize },
 }
 
-/// `own` has the number and the digest of each row of the file. Those up to the number `imported`
-/// are stored as rows of this file, and are left out on both sides.
+/// Compares a file's rows with the `stored` digests. `own` has each row's number and digest. Rows
+/// up to number `imported` were already imported from this file, and are excluded on both sides.
 pub(super) fn compare(
     own: &[(u64, u64)],
     imported: u64,

@@ -18,13 +18,13 @@ use super::lookup::{HEADER, LastImport, PROGRESS_HEADER, TYPES_MAX};
 use crate::OperationError;
 
 pub const OPERATION_TIME_MAX: Duration = Duration::from_secs(30);
-/// With its headers, a round stays below what the producer buffers, so that no batch is split.
+/// Keeps a round and its headers within the producer's buffer, so that no batch is split.
 const ROUND_BYTES_MAX: usize = 512 << 10;
 const ROUND_PARTITIONS_MAX: usize = 256;
 const CHECKPOINT_BYTES_MAX: usize = 200 << 10;
 /// The most that a batch adds to the key and the value of a record.
 const RECORD_OVERHEAD_BYTES: usize = 32;
-/// A checkpoint is due after so many rounds, or after a lookup that has read so much.
+/// A checkpoint is due after this many rounds, or after a lookup that read this many bytes.
 const CHECKPOINT_ROUNDS: u64 = 32;
 const CHECKPOINT_LOOKUP_BYTES: usize = 32 << 20;
 
@@ -45,7 +45,7 @@ pub struct Sender {
 struct Round {
     text: String,
     rows: Vec<Row>,
-    /// By partition, the position of its last row.
+    /// The index in `rows` of each partition's last row.
     last: BTreeMap<i32, usize>,
 }
 
@@ -54,7 +54,7 @@ struct Row {
     partition: i32,
     timestamp: i64,
     key: Option<String>,
-    /// In the round's text.
+    /// The range of the row's JSON in the round's `text`.
     value: Range<usize>,
 }
 
@@ -136,7 +136,8 @@ impl Sender {
             }
             let size =
                 record.json.len() + row.key.as_ref().map_or(0, String::len) + RECORD_OVERHEAD_BYTES;
-            // No other batch may be missing once the last row is stored.
+            // Send the last row in a round of its own, so that it is stored after all other
+            // batches.
             let is_last = number == entry.rows;
             if bytes + size > bytes_max || is_last || round.last.len() >= ROUND_PARTITIONS_MAX {
                 sent += self.flush(&mut round, entry)?;
@@ -188,7 +189,7 @@ impl Sender {
         }
     }
 
-    /// Returns the number of rows.
+    /// Sends and clears the round, and advances `entry`. Returns the number of rows sent.
     fn flush(&mut self, round: &mut Round, entry: &mut Entry) -> Result<u64, Error> {
         let Some(end) = round.rows.last().map(|it| it.number) else {
             return Ok(0);
@@ -210,11 +211,11 @@ impl Sender {
         end: u64,
     ) -> Result<(), ClientError> {
         self.import.number = self.ledger.round.saturating_add(1);
-        // Compaction may remove any record but the newest, with its headers.
+        // In a compacted topic every round is a checkpoint, since any older record may be removed.
         let is_due = self.is_checkpoint_due
             || self.topic.is_compacted
             || self.import.number - self.ledger.checkpoint >= CHECKPOINT_ROUNDS;
-        // A row that fills a batch leaves no room.
+        // Postpone the checkpoint if a large row leaves no room for it in the batch.
         let mut checkpoint_bytes = (is_due && round.text.len() <= self.topic.batch_bytes_max / 2)
             .then_some(CHECKPOINT_BYTES_MAX.min(self.topic.batch_bytes_max / 4));
         let has_conventions = !self.has_sent || end == entry.rows;
@@ -262,7 +263,7 @@ impl Round {
     }
 }
 
-/// A compacted topic rejects a record without a key.
+/// Fails if any row lacks the key column, since a compacted topic rejects records without a key.
 fn check_keys(file: &mut Reader, column: &str) -> Result<(), OperationError> {
     let checked = file.read(|record| match key_of(record.json, column) {
         Some(_) => Ok(()),
@@ -274,7 +275,7 @@ fn check_keys(file: &mut Reader, column: &str) -> Result<(), OperationError> {
     checked.map_err(|error| OperationError::Refused(format!("{}: {error}", file.name())))
 }
 
-/// A text without its quotes, or any other value as JSON.
+/// Returns a row's key: the value of `column`, unquoted if it is a string, and otherwise as JSON.
 fn key_of(json: &str, column: &str) -> Option<String> {
     let members: HashMap<String, &RawValue> = serde_json::from_str(json).ok()?;
     let value = members.get(column)?.get();

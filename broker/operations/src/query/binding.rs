@@ -1,4 +1,4 @@
-//! Binds the names of a statement by the fields that the records of its topics have.
+//! Binds the column names of a statement to the fields found in its topics' records.
 
 use std::pin::Pin;
 
@@ -44,8 +44,8 @@ pub(super) async fn bound(
     }
 }
 
-/// False only if no record within the query's period has the field. The future is boxed
-/// because the search is a query too.
+/// Searches `topic` for the field `path`. Returns false only if no record in the query's period has
+/// it. The future is boxed because the search is itself a query.
 pub(super) fn may_have<'s>(
     session: &'s mut Session,
     topic: &str,
@@ -67,7 +67,7 @@ pub(super) fn may_have<'s>(
                 !query.collect().await.is_ok_and(|rows| rows.is_empty())
                     || query.summary().limit.is_some()
             }
-            // A format with fixed fields refuses any other.
+            // `Invalid` means that the format has fixed fields, and this is not one of them.
             Err(error) => !matches!(error, OperationError::Invalid(_)),
         }
     })

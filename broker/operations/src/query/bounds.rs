@@ -1,4 +1,4 @@
-//! Asks the brokers for the bounds by which a query skips zones of its topics.
+//! Fetches from the brokers the value bounds that let a query skip zones of its topics.
 
 use streamgauge_batch::adhoc::skipping::{Need, Skipping};
 use streamgauge_batch::adhoc::{PartitionScan, Watermarks};
@@ -12,14 +12,14 @@ use super::session::Session;
 use crate::ask;
 use crate::error::{OperationError, blocking};
 
-/// `None` if the query reads all its offsets from the oldest on.
+/// Sets up zone skipping for a query. `None` if it must read all its offsets from the oldest on.
 pub(super) async fn skipping(
     session: &mut Session,
     prepared: &Prepared,
     (plan, scans): &(Plan, Vec<PartitionScan>),
     options: &QueryOptions,
 ) -> Result<Option<Skipping>, OperationError> {
-    // Records that WHERE leaves out still move a watermark that is not held.
+    // Skipping requires held watermarks: otherwise records that WHERE rejects still advance them.
     let may_skip = options.watermarks == Watermarks::Held
         && options.newest.is_none()
         && (prepared.partitions.values()).all(|it| prepared.traits_of(it).has_bounds);
@@ -33,7 +33,7 @@ pub(super) async fn skipping(
         return Ok(None);
     };
     for scan in scans.iter().filter(|it| !it.offsets.is_empty()) {
-        // A table needs its rows of any age.
+        // Skip nothing in a table, which needs all its rows regardless of age.
         if matches!(
             plan.inputs().get(split_source(scan.source).0),
             Some((_, None))
@@ -41,7 +41,8 @@ pub(super) async fn skipping(
             continue;
         }
         let partition = prepared.partition_of(scan.source)?;
-        // Append times never go back, so the offsets after this time need no index.
+        // Append times are monotonic, so the offsets after this time can be excluded without an
+        // index.
         let end_ms = scan.period.end.min(scan.last_ms.saturating_add(1));
         let end = match prepared.traits_of(partition).has_append_times && end_ms < i64::MAX {
             true => StartOffset::Time(end_ms),
@@ -61,8 +62,8 @@ pub(super) enum ZonesLoaded {
     Late,
 }
 
-/// Calls [`Skipping`] on a blocking thread, since it evaluates the query's expressions for each
-/// zone, and sorts the zones. A panic leaves `None`.
+/// Runs `work` on the [`Skipping`] on a blocking thread, since it evaluates the query's expressions
+/// for each zone and sorts the zones. A panic leaves `skipping` as `None`.
 pub(super) async fn with_skipping<T: Send + 'static>(
     skipping: &mut Option<Skipping>,
     work: impl FnOnce(&mut Skipping) -> T + Send + 'static,
@@ -74,7 +75,7 @@ pub(super) async fn with_skipping<T: Send + 'static>(
     Ok(outcome)
 }
 
-/// Gets what the next pass needs.
+/// Fetches the zone bounds and offsets that the next pass needs, until `is_late` returns true.
 pub(super) async fn load_zones(
     session: &mut Session,
     prepared: &Prepared,

@@ -1,7 +1,7 @@
 //! Samples a topic for the aggregator's [`Detection`], whatever period a query reads.
 //!
-//! JSON and values with a schema take a few of the newest records. Text takes the oldest too, since
-//! a header is the first record of some partition.
+//! For JSON and values with a schema, a few of the newest records suffice. For text, the oldest are
+//! sampled too, since a header line is the first record of some partition.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,9 +17,9 @@ use super::session::{Logs, Session, break_if};
 use super::{FETCH_WAIT, STALL_TIME_MAX, stalled};
 use crate::error::{OperationError, blocking};
 
-/// So many partitions are sampled at both ends.
+/// The number of partitions that are sampled at both ends.
 const PARTITIONS: usize = 3;
-/// So many are searched for a header.
+/// Maximum number of partitions that are searched for a header line.
 const HEADER_PARTITIONS_MAX: usize = 256;
 
 const NEWEST: Extent = Extent {
@@ -35,7 +35,7 @@ const HEADER: Extent = Extent {
     bytes: 16 << 10,
 };
 
-/// The most that is kept of one fetch. The last value may be cut off.
+/// Limits on the sample that is kept from one fetch. The last value may be truncated.
 #[derive(Clone, Copy)]
 struct Extent {
     records: usize,
@@ -53,7 +53,7 @@ pub(super) struct Detected {
     pub schema: Option<(i32, SchemaText)>,
     /// True if the sampled keys have a schema id too.
     pub has_key_schema: bool,
-    /// The format that the query is written for, in place of the detected one.
+    /// A simpler format that the query is written for, which replaces the detected one.
     pub simpler: Option<&'static str>,
 }
 
@@ -62,7 +62,7 @@ impl Detected {
         self.simpler.unwrap_or(&self.detection.format)
     }
 
-    /// How the query has read the topic, and what a job needs. Empty for plain JSON.
+    /// Notes on how the query read the topic, and on what a job would need. Empty for plain JSON.
     pub fn notes(&self) -> Vec<String> {
         let (topic, format) = (&self.topic, &self.detection.format);
         match self.simpler {
@@ -150,7 +150,8 @@ impl Session {
         self.consumer
             .assign(partition.clone(), StartOffset::At(start))
             .await?;
-        // A broker answers without records until it has downloaded them from its remote store.
+        // Poll repeatedly: a broker returns no records while it downloads them from its remote
+        // store.
         let (began, mut batches) = (Instant::now(), Vec::new());
         while self.consumer.position(partition) == Some(start) {
             if began.elapsed() > STALL_TIME_MAX {
@@ -163,7 +164,7 @@ impl Session {
             let values = blocking(move || {
                 let (mut values, mut room, mut has_ids) = (Vec::new(), extent.bytes, true);
                 let _ = fetched.visit(|_, record| {
-                    // A long of less than 2^24 looks like the id 0.
+                    // Exclude id 0, since a key that is a long below 2^24 looks like that id.
                     let id = record.key.map(|key| split_schema_id(key).map(|it| it.0));
                     has_ids &= matches!(id, None | Some(Ok(1..)));
                     if let Some(value) = record.value {

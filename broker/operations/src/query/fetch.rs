@@ -1,4 +1,4 @@
-//! Fetches the batches that a run wants, without the offsets that it skips.
+//! Fetches the batches that a query run requests, omitting the offsets that it skips.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use crate::error::{OperationError, blocking};
 #[derive(Default)]
 pub(super) struct Round {
     pub deliveries: Vec<Delivery>,
-    /// A batch counts once, however many sources take it.
+    /// The bytes fetched. A batch counts once, even if several sources receive it.
     pub bytes: u64,
     pub has_lost_records: bool,
 }
@@ -29,7 +29,7 @@ pub(super) struct Delivery {
     pub batches: Vec<(BatchHeader, Bytes)>,
 }
 
-/// The first offset from this one on that is to be read.
+/// Returns the first offset at or after `offset` that `choice` does not skip.
 fn next_chosen(choice: &Choice, source: i32, offset: i64) -> i64 {
     let skipped = choice.skipped.get(&source).map_or(&[][..], Vec::as_slice);
     let next = skipped.get(skipped.partition_point(|it| it.end <= offset));
@@ -41,7 +41,7 @@ fn size(batches: &[(BatchHeader, Bytes)]) -> u64 {
     batches.iter().map(|(_, batch)| batch.len() as u64).sum()
 }
 
-/// Fetches about so many bytes of each source from its offset on.
+/// Fetches about `bytes` bytes for each pair of source and start offset in `wanted`.
 pub(super) async fn fetch(
     session: &mut Session,
     prepared: &Prepared,

@@ -15,7 +15,7 @@ pub struct Listing {
     pub summary: Summary,
 }
 
-/// Returns `None` if the text is no such statement.
+/// Executes the statement. Returns `None` unless it is `SHOW TABLES`, `DESCRIBE` or `EXPLAIN`.
 pub async fn answer(
     session: &mut Session,
     sql: &str,
@@ -45,9 +45,9 @@ pub async fn topics(session: &mut Session) -> Result<Vec<String>, OperationError
     Ok(names)
 }
 
-/// The path, types, frequency and example of a field among so many records.
+/// Formats a field's path, types, frequency and example, for a sample of `records` records.
 pub fn field_cells(field: Field, records: usize) -> [String; 4] {
-    // Only a field of all records has 100%, and none has 0%.
+    // Round down, but to at least 1%: only a field in every record shows 100%, and none shows 0%.
     let percent = (field.count * 100 / records.max(1)).max(1);
     let types = field.types.join(", ");
     [field.path, types, format!("{percent}%"), field.example]
@@ -75,14 +75,14 @@ async fn describe(
     Ok(listing)
 }
 
-/// Sentences on the sample of a topic, its format and its event time.
+/// Returns sentences that describe a topic's sample, format and event time.
 pub fn remarks(topic: &str, description: &preview::Description) -> Vec<String> {
     let sample = &description.sample;
     let (records, unreadable) = (sample.records, sample.unreadable);
     if records == 0 && unreadable == 0 {
         return vec![format!("Topic '{topic}' has no records.")];
     }
-    // The notes have the columns.
+    // Omit the CSV column list, which the notes already show.
     let format = match sample.format.starts_with("{ csv:") {
         true => "csv",
         false => &sample.format,

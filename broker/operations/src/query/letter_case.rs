@@ -1,7 +1,7 @@
-//! Refuses a job that spells a field in another letter case than its records do.
+//! Rejects a job that spells a field in a different letter case from its records.
 //!
-//! An ad hoc query takes such a name for the field, since it sees all its records. A job cannot:
-//! some streams have both `p` and `P`, each in a part of their records.
+//! An ad hoc query resolves such a name to the field, since it reads all its records. A job cannot:
+//! some streams have both `p` and `P`, each in only some of their records.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use super::binding::may_have;
 use super::preview::{fields, sampling};
 use super::{QueryOptions, Session};
 
-/// Returns the topic of each such job, with the reason. Sources that cannot be read are left out.
+/// Returns the topic and error message of each job that misspells a field. Skips unreadable
+/// sources.
 pub async fn refusals(session: &mut Session, jobs: &[&Declaration]) -> Vec<(String, String)> {
     let (mut sampled, mut refusals) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
     let search = QueryOptions {
@@ -49,7 +50,8 @@ pub async fn refusals(session: &mut Session, jobs: &[&Declaration]) -> Vec<(Stri
     refusals
 }
 
-/// `present` has paths as SQL spells them. `None` if the name itself is among them.
+/// Finds the path in `present` that differs from `name` only in letter case. `None` if `name`
+/// itself is present. The paths are quoted as in SQL.
 fn in_other_case<'p>(name: &str, present: &'p [String]) -> Option<&'p String> {
     let unquoted = |path: &String| path.replace('"', "");
     let is_same = |path: &&String| unquoted(path).to_lowercase() == name.to_lowercase();

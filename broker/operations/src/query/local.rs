@@ -14,7 +14,7 @@ const BATCH_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub struct LocalTable {
     file: File,
-    /// The offset after each batch, and its bytes in the file.
+    /// For each batch: the offset after it, and its byte range in the file.
     batches: Vec<(i64, Range<u64>)>,
     pending: BatchBuilder,
 }

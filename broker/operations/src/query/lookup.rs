@@ -1,4 +1,4 @@
-//! Asks a broker for the records of the keys that WHERE names, instead of scanning for them.
+//! Looks up the records of the keys in a WHERE clause on a broker, instead of scanning for them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,10 +22,10 @@ use crate::ask;
 use crate::error::{OperationError, blocking};
 use crate::sources::Sources;
 
-/// A query with a longer list of values scans its topic.
+/// Maximum length of a lookup URL. A query with a longer list of values scans its topic.
 const TARGET_BYTES_MAX: usize = 30_000;
 
-/// The outcome of the last request.
+/// The key filter and the outcome of a query's latest lookup request.
 #[derive(Default)]
 pub(super) struct Lookup {
     filter: Option<KeyFilter>,
@@ -62,7 +62,8 @@ struct EncodedPartition {
 }
 
 impl Lookup {
-    /// False if other records than the last of their keys may count, as in a part of a topic.
+    /// Whether a lookup can serve the query. False if records other than the latest of each key may
+    /// count, as when only part of a topic is read.
     pub fn may_serve(statement: &AdHoc, options: &QueryOptions) -> bool {
         options
             .from_ms
@@ -74,8 +75,8 @@ impl Lookup {
             && !statement.is_script()
     }
 
-    /// Asks for the records of a query, unless it has the same filter as the last one. Only
-    /// Streamgauge is asked, since no other broker has derived topics.
+    /// Looks up the query's records, unless its key filter is unchanged since the last call. Only
+    /// derived topics are looked up, so the request never goes to a broker other than Streamgauge.
     pub async fn update(
         &mut self,
         session: &mut Session,
@@ -100,8 +101,8 @@ impl Lookup {
         self.filter = filter;
     }
 
-    /// Binds the statement by the fields of the records, which spares a sample of the topic. `None`
-    /// if that takes more: a name that they lack may be a field of other records.
+    /// Binds the statement to the fields of the looked-up records, which avoids sampling the topic.
+    /// `None` if they are not enough: a name that they lack may be a field of other records.
     pub async fn bind(&self, statement: &AdHoc) -> Option<AdHoc> {
         let records = self.records.as_ref().filter(|it| it.is_json)?;
         let batches = records.partitions.values().flat_map(|it| &it.batches);
@@ -123,7 +124,8 @@ impl Lookup {
         (binding.await.ok()?).filter(|it| it.substituted_fields().is_empty())
     }
 
-    /// `None` also if the final plan has another filter, as it may in another format.
+    /// Returns the looked-up records, unless the final `plan` has a different key filter, as it may
+    /// with another format.
     pub fn into_records(self, plan: &Plan) -> Option<Records> {
         self.records.filter(|_| KeyFilter::of(plan) == self.filter)
     }
@@ -141,7 +143,8 @@ impl Records {
         let answer = (session.client().ask_monitoring("GET", &target, None)).await?;
         let response: Option<Response> = match answer.status {
             200 => ask::parse(&answer.body)?,
-            // The topic has no index, or the broker is older. The scan reports a lack of rights.
+            // Fall back to a scan: there is no index, or the broker is older. The scan reports any
+            // missing permission.
             400..500 => None,
             status => return Err(ask::refusal(status, &answer.body)),
         };

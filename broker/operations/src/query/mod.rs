@@ -1,5 +1,5 @@
 //! Runs ad hoc SQL queries. The aggregator's [`Run`] decides what to read and computes the rows;
-//! this module fetches for it meanwhile, and enforces the limits.
+//! this module fetches its records concurrently, and enforces the limits.
 //!
 //! A query ends at the offsets that were stable when it began, and reads only committed records.
 
@@ -52,9 +52,9 @@ pub use session::Session;
 pub use summary::{Limit, Summary};
 
 const FETCH_WAIT: Duration = Duration::from_millis(250);
-/// The time that a query has after its time limit, to compute the rows of what it has read.
+/// Extra time after a query's time limit, to compute rows from the records already read.
 const FINISH_TIME_MAX: Duration = Duration::from_secs(5);
-/// A query fails if brokers return none of its records for so long.
+/// A query fails if the brokers return none of its records for this long.
 const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
@@ -65,12 +65,12 @@ pub struct QueryOptions {
     /// The format of all sources, as in a declaration. `None` detects it.
     pub format: Option<String>,
     pub job_sources: JobSources,
-    /// If set, the statement reads this in place of topics.
+    /// If set, the statement reads this table instead of topics.
     pub records: Option<RecordTable>,
     pub watermarks: Watermarks,
     /// The derived topic, if the statement is to run as that job would.
     pub job: Option<String>,
-    /// Reads only about so many of the newest records of each topic.
+    /// If set, the query reads only about this many of each topic's newest records.
     pub newest: Option<i64>,
     pub bytes_max: u64,
     pub time_max: Option<Duration>,
@@ -120,17 +120,17 @@ impl QueryOptions {
     }
 }
 
-/// A query that has begun. Do not use it again after an error.
+/// A running query. Do not use it again after an error.
 ///
 /// The large parts and futures are boxed: unoptimised callers copy them on a worker's stack.
 pub struct Query<'s> {
     session: &'s mut Session,
     options: QueryOptions,
     prepared: Prepared,
-    /// Each pass begins with these.
+    /// The plan and the scans from which each pass creates its `Run`.
     input: Box<(Plan, Vec<PartitionScan>)>,
     has_begun: bool,
-    /// `None` if the query reads all its offsets.
+    /// The state of zone skipping. `None` if the query reads all its offsets.
     skipping: Option<Skipping>,
     choice: Choice,
     is_index_late: bool,
@@ -141,14 +141,14 @@ pub struct Query<'s> {
     plan: Arc<Plan>,
     columns: Option<Vec<String>>,
     is_sorted: bool,
-    /// `None` after the end.
+    /// The current pass. `None` once the query has ended.
     run: Option<Box<Run>>,
-    /// What the run has asked for last.
+    /// The latest step that `run` returned, which says what it needs next.
     step: Step,
     started: Instant,
     progressed: Instant,
     summary: Summary,
-    /// After the end: the working memory of the rows that were collected.
+    /// Once the query has ended: the memory reservation for the collected rows.
     memory: Reservation,
 }
 
@@ -208,7 +208,7 @@ impl<'s> Query<'s> {
         detected.flat_map(|it| it.notes()).collect()
     }
 
-    /// `None` if the columns depend on the records.
+    /// The names of the result columns. `None` if they depend on the records.
     pub fn columns(&self) -> Option<&[String]> {
         self.columns.as_deref()
     }
@@ -223,7 +223,7 @@ impl<'s> Query<'s> {
         self.run.as_ref()?.left()
     }
 
-    /// Reads on, and returns the rows that have become known, if any. `None` after the end.
+    /// Advances the query and returns any new rows. `None` once the query has ended.
     pub async fn next(&mut self) -> Result<Option<Vec<Row>>, OperationError> {
         if self.run.is_none() {
             return Ok(None);
@@ -238,7 +238,7 @@ impl<'s> Query<'s> {
         }))
     }
 
-    /// Gives the run what it has asked for, and lets it work during the next fetch.
+    /// Supplies the records or schema that the run needs, then runs it while prefetching more.
     async fn advance(&mut self) -> Result<Vec<Row>, OperationError> {
         let Some(mut run) = self.run.take() else {
             return Ok(Vec::new());
@@ -264,14 +264,15 @@ impl<'s> Query<'s> {
             _ => {}
         }
         let (options, started) = (self.options.clone(), self.started);
-        // A sample of one topic without a row would look like an empty topic.
+        // Extend the time limit of a sample with no row yet, or its topic would look empty.
         let is_sample =
             options.newest.is_some() && options.records.is_none() && self.plan.inputs().len() == 1;
         let extension = match is_sample && self.summary.rows == 0 && self.summary.bytes > 0 {
             true => STALL_TIME_MAX,
             false => Duration::ZERO,
         };
-        // The first fetch often suffices, and a fetch of new records would delay the rows.
+        // Do not prefetch after the first fetch, which often suffices, or at the end of the log,
+        // where waiting for new records would delay the rows.
         let ahead = match is_first || run.left().is_none() || self.bytes_left() == 0 {
             true => Vec::new(),
             false => run.wanted(2 * bytes),
@@ -339,7 +340,8 @@ impl<'s> Query<'s> {
         Ok(rows)
     }
 
-    /// The chosen zones are within the limit already, so it applies to the other offsets.
+    /// The bytes left of the scan limit. The chosen zones are excluded, since they already fit in
+    /// it.
     fn bytes_left(&self) -> u64 {
         let bytes_max = self.options.bytes_max.saturating_add(self.choice.bytes);
         bytes_max.saturating_sub(self.summary.bytes)
@@ -355,7 +357,8 @@ impl<'s> Query<'s> {
     fn deliver(&mut self, round: Round, run: &mut Run) {
         self.summary.bytes += round.bytes;
         self.summary.has_lost_records |= round.has_lost_records;
-        // The run may have left a partition while that was fetched.
+        // Drop deliveries that the run no longer wants: it may have left a partition during the
+        // fetch.
         let wanted = BTreeMap::from_iter(run.wanted(usize::MAX));
         for it in round.deliveries {
             if wanted.get(&it.source) == Some(&it.offsets.start) {
@@ -388,13 +391,13 @@ impl<'s> Query<'s> {
         Ok(all)
     }
 
-    /// The working memory for the rows of [`Query::collect`] and one copy of them, for a caller
-    /// that keeps them longer than the query.
+    /// Takes the memory reservation for the rows of [`Query::collect`] and one copy of them, for a
+    /// caller that keeps them longer than the query.
     pub fn take_memory(&mut self) -> Reservation {
         std::mem::replace(&mut self.memory, BUDGET.nothing())
     }
 
-    /// Call this after the end.
+    /// Returns the query's summary. Call this after the query has ended.
     pub fn summary(&self) -> Summary {
         let mut summary = self.summary.clone();
         summary.conclude(self.started.elapsed());
@@ -413,7 +416,7 @@ fn new_run(
 ) -> Box<Run> {
     let run_options = RunOptions {
         watermarks: options.watermarks,
-        // One more row shows that there are too many.
+        // Request one extra row, to detect that the result exceeds the limit.
         rows_max: options.rows_max.saturating_add(1),
         memory_bytes_max: options.memory_bytes_max,
     };

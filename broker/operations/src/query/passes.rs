@@ -1,4 +1,4 @@
-//! Runs a query over the zones that [`Skipping`] chooses, and again if those prove too few.
+//! Runs a query over the zones that [`Skipping`] chooses, in further passes if those are too few.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -13,16 +13,16 @@ use super::summary::Period;
 use super::{Limit, Query, Summary, new_run};
 use crate::error::OperationError;
 
-/// A query that may end early first tries the oldest records: so many bytes for the first row if
-/// its filter can skip, and so many of records and rows in all.
+/// Budgets for trying the oldest records first, in a query that may end early: the bytes to read
+/// before the first row if its filter can skip zones, and the total bytes of records and rows.
 const FIRST_ROW_BYTES: u64 = 512 << 10;
 const TRIAL_BYTES: u64 = 16 << 20;
-/// The most memory for the rows of a [`Fallback`]. It is not reserved, since a query must hold no
+/// Memory limit for the rows of a [`Fallback`]. It is not reserved, since a query must hold no
 /// working memory while it waits for bounds.
 const FALLBACK_BYTES_MAX: usize = 1 << 20;
 
-/// The last complete pass of a top-N. A pass reads forwards, so one that runs out of time or memory
-/// lacks the newest records, which are often the very ones that the query asks for.
+/// The result of a top-N query's last complete pass, used if the next runs out of time or memory.
+/// Passes read forwards, so an aborted one lacks the newest records, which often matter most.
 pub(super) struct Fallback {
     rows: Vec<Row>,
     summary: Summary,
@@ -30,7 +30,7 @@ pub(super) struct Fallback {
 }
 
 impl Fallback {
-    /// Keeps the first rows.
+    /// Creates a fallback from the leading rows that fit in `FALLBACK_BYTES_MAX`.
     fn new(mut rows: Vec<Row>, mut summary: Summary, covered: Range<i64>) -> Fallback {
         let mut bytes = 0;
         rows.retain(|row| {
@@ -48,7 +48,8 @@ impl Fallback {
         }
     }
 
-    /// True if a later pass has found all these rows too, as it soon does in an ascending order.
+    /// True if `later` contains all of the fallback's rows, as soon happens with an ascending
+    /// order.
     fn is_within(&self, later: &[Row]) -> bool {
         let mut later = later.iter();
         (self.rows.iter()).all(|row| later.any(|it| it.json == row.json))
@@ -56,7 +57,7 @@ impl Fallback {
 }
 
 impl Query<'_> {
-    /// Chooses the records of the first pass. Returns the rows that are known by then.
+    /// Chooses the records for the first pass. Returns any rows that a trial read has produced.
     pub(super) async fn begin(&mut self) -> Result<Vec<Row>, OperationError> {
         self.skipping = skipping(self.session, &self.prepared, &self.input, &self.options).await?;
         let (mut rows, mut row_bytes) = (Vec::new(), 0);
@@ -78,7 +79,7 @@ impl Query<'_> {
         if let Some((bytes, limit)) = bytes_per_row.zip(limit).filter(|_| !has_demand)
             && bytes.saturating_mul(limit as u64) <= self.options.bytes_max / 2
         {
-            // At this rate, the rows end the query well before the scan limit does.
+            // Turn skipping off: at this rate, the query has its rows well before the scan limit.
             self.skipping = None;
         }
         if self.run.is_some() {
@@ -91,13 +92,13 @@ impl Query<'_> {
         Ok(rows)
     }
 
-    /// Without bounds, the query reads all its records.
+    /// Loads the bounds and chooses the zones to read. Without bounds, all records are read.
     async fn choose(&mut self) {
         if self.skipping.is_none() {
             return;
         }
         let (options, started) = (&self.options, self.started);
-        // The other half of the time is for the records.
+        // Spend at most half the time limit on bounds, to leave the rest for reading records.
         let is_late = || {
             options.cancel.load(Ordering::Relaxed)
                 || (options.time_max).is_some_and(|it| started.elapsed() >= it / 2)
@@ -112,7 +113,7 @@ impl Query<'_> {
             }
             Err(error) => {
                 self.warn(format!("bounds for skipping records are missing: {error}"));
-                // Under a limit, the newest records are of more use than the oldest.
+                // Keep skipping under a scan limit, where the newest records are the most useful.
                 self.options.bytes_max < u64::MAX && self.choice.bytes > 0
             }
         };
@@ -130,7 +131,7 @@ impl Query<'_> {
         (self.run, self.step, self.summary) = (Some(run), Step::HasRows, Summary::default());
     }
 
-    /// Takes the last rows of a pass, and returns them unless another pass must follow.
+    /// Ends a pass. Returns its final `rows`, or none if it starts another pass.
     pub(super) async fn conclude(&mut self, rows: Vec<Row>) -> Vec<Row> {
         if let Some(limit @ (Limit::Time | Limit::Memory)) = self.summary.limit
             && let Some(fallback) = self.fallback.take()
@@ -192,7 +193,8 @@ impl Query<'_> {
         rows
     }
 
-    /// Says that a limit has left out records, but none with a timestamp in `covered`.
+    /// Records in the summary that `limit` excluded records, but none with a timestamp in
+    /// `covered`.
     fn mark_incomplete(&mut self, limit: Limit, covered: Range<i64>) {
         let from = covered.start.max(self.options.from_ms.unwrap_or(i64::MIN));
         let to = covered.end.min(self.options.to_ms.unwrap_or(i64::MAX));

@@ -29,7 +29,7 @@ use crate::sources::Sources;
 
 /// How far out of order the records of a saved or a following query may be.
 pub(super) const MAX_OUT_OF_ORDERNESS: &str = "5s";
-/// A sample has at least so many offsets of each partition, since some may hold no record.
+/// Minimum number of offsets to sample per partition, since some offsets may hold no record.
 const SAMPLED_OFFSETS_MIN: i64 = 10;
 
 pub(super) struct Prepared {
@@ -41,16 +41,17 @@ pub(super) struct Prepared {
     pub waits: bool,
     /// The formats that were detected, in the order of the sources.
     pub detected: Vec<Detected>,
-    /// By source.
+    /// The topic partitions that the query scans, keyed by [`source_id`].
     pub partitions: BTreeMap<i32, TopicPartition>,
-    /// Set if the query reads these records in place of its only topic.
+    /// The records from a key lookup, if the query reads them instead of scanning its only topic.
     pub looked_up: Option<Records>,
     pub records: Option<RecordTable>,
     pub warnings: Vec<Warning>,
 }
 
 impl Prepared {
-    /// A query whose watermarks move gets [`MAX_OUT_OF_ORDERNESS`] if it can have late records.
+    /// Plans a statement and its scans. A query whose watermarks advance gets
+    /// [`MAX_OUT_OF_ORDERNESS`] if it can have late records.
     pub async fn new(
         session: &mut Session,
         sql: &str,
@@ -80,7 +81,7 @@ impl Prepared {
         let local = session.tables.keys().map(String::as_str);
         let mut sources = Sources::plain(local.chain([ONE_ROW_TOPIC]));
         let (mut lookup, may_look_up) = (Lookup::default(), Lookup::may_serve(&statement, options));
-        // A sample would cost far more than the lookup.
+        // Try the key lookup before binding, since sampling the topic would cost far more.
         if may_look_up
             && statement.topics_to_sample().len() == 1
             && let Ok(unbound) = declare(&statement, &settings).await
@@ -136,7 +137,7 @@ impl Prepared {
             }
             logs.insert(topic, found);
         }
-        // Over JSON, a query can name any field, so this plan shows which ones it reads.
+        // Plan the query over JSON, which accepts any field name, to find the fields that it reads.
         if detected.iter().any(|it| it.detection.format != "json")
             && let Ok(plan) = sources.plan(&declaration)
         {
@@ -172,7 +173,7 @@ impl Prepared {
                 it.format()
             )));
         }
-        // A bound would keep a rollup from following the revisions of its source.
+        // A rollup gets no out-of-orderness bound, which would stop it following source revisions.
         let is_derived = |topic: &String| matches!(sources.find(topic), SourceTopic::Derived(_));
         let is_rollup = plan.latest.is_some() && logs.keys().all(is_derived);
         let may_wait = options.watermarks != Watermarks::Held;
@@ -258,7 +259,7 @@ impl Prepared {
         let (bounds, mut scans) = (self.statement.bounds(plan), Vec::new());
         for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
             let logs = logs.get(&*source.topic).map_or(&[][..], Vec::as_slice);
-            // A table needs its rows of any age.
+            // Ignore the query's period for a table, which needs all its rows regardless of age.
             let period = match time {
                 Some(_) => options.from_ms.unwrap_or(i64::MIN)..options.to_ms.unwrap_or(i64::MAX),
                 None => i64::MIN..i64::MAX,
@@ -334,7 +335,7 @@ async fn incomplete(session: &mut Session, topic: &str, options: &QueryOptions) 
     windows.warning(topic).map(Warning::of_declaration)
 }
 
-/// Refuses a query that would take each revision of a result as a row, as a job is refused.
+/// Rejects a query that would treat each revision of a result as a new row, as for a job.
 fn check_revisions(sources: &Sources, plan: &Plan) -> Result<(), OperationError> {
     let find = |topic: &str| sources.find(topic);
     let Some(topic) = topic_of_appended_revisions(plan, &find).filter(|_| plan.latest.is_none())
@@ -352,7 +353,7 @@ fn check_revisions(sources: &Sources, plan: &Plan) -> Result<(), OperationError>
     )))
 }
 
-/// The warnings that need no records.
+/// Returns the warnings that follow from the plan alone, without reading records.
 fn warnings(
     sources: &Sources,
     plan: &Plan,
@@ -385,7 +386,7 @@ fn warnings(
     texts.into_iter().map(Warning::of_declaration).collect()
 }
 
-/// The error for a topic that does not exist, at its place after FROM or JOIN.
+/// Builds the error for a missing topic, located at its name after FROM or JOIN.
 pub(super) async fn missing(session: &mut Session, sql: &str, topic: &str) -> OperationError {
     let topics = session.client().list_topics().await.unwrap_or_default();
     let before = sql

@@ -1,4 +1,4 @@
-//! Looks ahead: the fields of a topic, the likely errors of a statement, and the job that it
+//! Previews the fields of a topic, the likely errors of a statement, and the job that a statement
 //! would become.
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::error::{OperationError, blocking};
 const SAMPLE_RECORDS: i64 = 200;
 const SAMPLE_BYTES_MAX: u64 = 8 << 20;
 const SAMPLE_TIME_MAX: Duration = Duration::from_secs(5);
-/// A parsed element or member takes far more memory than its text.
+/// Estimated memory for each parsed JSON element or member, which far exceeds its text.
 const PARSED_VALUE_BYTES: usize = 256;
 const PARSED_BYTES_MAX: usize = 48 << 20;
 
@@ -53,15 +53,15 @@ pub struct Schema {
     pub text: String,
 }
 
-/// A statement as a job.
+/// A job proposed for a SQL statement.
 #[derive(Debug, Serialize)]
 pub struct Proposal {
-    /// YAML.
+    /// The job's declaration in YAML.
     pub declaration: String,
     /// The differences between the job and the query.
     pub notes: Vec<String>,
     pub has_window: bool,
-    /// Of a run by the rules of the job, which counts its late records.
+    /// The summary of a trial run with the job's semantics, which counts its late records.
     pub summary: Summary,
 }
 
@@ -76,7 +76,7 @@ pub(super) fn sampling(format: Option<String>) -> QueryOptions {
     }
 }
 
-/// `format` is detected if it is `None`.
+/// Samples a topic's newest records and returns their fields. Detects `format` if it is `None`.
 pub async fn fields(
     session: &mut Session,
     topic: &str,
@@ -91,7 +91,7 @@ pub async fn describe(
     topic: &str,
     format: Option<String>,
 ) -> Result<Description, OperationError> {
-    // This also makes sure that the name is that of a topic, before it is put into a statement.
+    // Check that the topic exists, which also validates its name before it is put into SQL.
     if !session.tables.contains_key(topic) {
         session.client().describe_topic(topic).await?;
     }
@@ -136,8 +136,8 @@ pub async fn describe(
     Ok(Description { sample, notes })
 }
 
-/// The top-level fields of the newest records of each topic that has any. The query that asks
-/// reports why a topic cannot be read. The future is boxed because a sample is a query too.
+/// Samples the top-level fields of each topic's newest records. Skips unreadable topics, whose
+/// errors the calling query reports. The future is boxed because a sample is itself a query.
 pub(super) fn samples(
     session: &mut Session,
     topics: Vec<String>,
@@ -162,7 +162,8 @@ pub(super) fn samples(
     })
 }
 
-/// The YAML of each source that a job reads as JSON, although its records need more.
+/// Returns suggested YAML for each source that a job reads as plain JSON but that needs other
+/// format settings.
 pub async fn missing_formats(
     session: &mut Session,
     plan: &Plan,
@@ -182,7 +183,7 @@ pub async fn missing_formats(
     Ok(missing)
 }
 
-/// Keeps the first rows, whose parsed form is small enough. Returns its estimated size.
+/// Truncates `rows` to those that fit in memory when parsed. Returns their estimated parsed size.
 fn keep_parsable(rows: &mut Vec<Row>) -> usize {
     let (mut count, mut total) = (0, 0);
     for row in rows.iter() {
@@ -197,7 +198,7 @@ fn keep_parsable(rows: &mut Vec<Row>) -> usize {
     total
 }
 
-/// Returns the topics of a statement, and its warnings on their newest records.
+/// Runs a statement on a sample of the newest records. Returns its topics and its warnings.
 pub async fn validate(
     session: &mut Session,
     sql: &str,
@@ -212,7 +213,7 @@ pub async fn validate(
     let mut query = Query::start(session, sql, sampling(format)).await?;
     query.collect().await?;
     let mut warnings = query.summary().warnings;
-    // A few records cannot be expected to pass a filter, or to have partners.
+    // Keep only field warnings: a small sample may well have no filter or join matches.
     warnings.retain(|it| {
         matches!(
             it.kind,

@@ -1,7 +1,7 @@
 //! Lets a query read a topic's records as they are stored.
 //!
-//! A format sees neither headers nor tombstones, and skips the values that it cannot read. Here the
-//! caller makes the rows instead, and the query has them as the JSON table [`RecordTable::NAME`].
+//! A format hides headers and tombstones, and skips the values that it cannot read. Here the caller
+//! builds the rows instead, and the query reads them as the JSON table [`RecordTable::NAME`].
 
 use std::fmt;
 use std::pin::Pin;
@@ -13,12 +13,12 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 
 use crate::error::OperationError;
 
-/// The only table of a query. It is a plain one, even if a job writes the topic.
+/// A topic's records as a query's only table. It is a plain table, even if a job writes the topic.
 #[derive(Clone, Debug)]
 pub struct RecordTable {
     pub topic: String,
     pub partitions: Vec<i32>,
-    /// Earlier offsets of each partition are not read.
+    /// The lowest offset to read in each partition.
     pub first_offset: i64,
     /// If false, the query reads forwards, without asking the leaders for bounds.
     pub may_skip: bool,
@@ -40,7 +40,7 @@ pub type Decoding<'d> = Pin<Box<dyn Future<Output = Result<Decoded, OperationErr
 
 #[derive(Debug, Default)]
 pub struct Decoded {
-    /// In any order. Records that cannot be in the result need no row.
+    /// The rows, in any order. Records that cannot be in the result may be omitted.
     pub rows: Vec<RecordRow>,
     /// True if no later record of the partition can be in the result.
     pub is_last: bool,
@@ -50,7 +50,7 @@ pub struct Decoded {
 pub struct RecordRow {
     pub offset: i64,
     pub timestamp: i64,
-    /// An object with the columns.
+    /// A JSON object with the row's columns.
     pub json: String,
 }
 

@@ -1,4 +1,4 @@
-//! The connections of queries: offsets and schemas.
+//! The session on which queries run: its broker connections, and lookups of offsets and schemas.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -38,7 +38,7 @@ pub(super) struct Traits {
     pub has_append_times: bool,
 }
 
-/// Runs one query after the other.
+/// The connections and settings with which queries run, one at a time.
 pub struct Session {
     pub(super) consumer: Consumer,
     registry: Option<Arc<dyn SchemaRegistry>>,
@@ -50,7 +50,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Without a registry, the broker supplies the schemas.
+    /// Creates a session. If `registry` is `None`, schemas are fetched from the broker.
     pub fn new(client: Client, registry: Option<Arc<dyn SchemaRegistry>>) -> Session {
         let options = ConsumerOptions {
             fetch_bytes_max: FETCH_BYTES_MAX as i32,
@@ -68,7 +68,8 @@ impl Session {
         }
     }
 
-    /// Makes queries spill to a broker's data directory instead of `TMPDIR`, above its floor.
+    /// Makes queries spill to a broker's data directory instead of `TMPDIR`, leaving `floor_bytes`
+    /// free.
     pub fn spill_to_broker(&mut self, directory: &Path, floor_bytes: u64) {
         self.spill_directory = SpillDirectory {
             path: directory.to_owned(),
@@ -84,7 +85,7 @@ impl Session {
         run.use_threads(*threads::COUNT, threads::spawn);
     }
 
-    /// Says that the session's registry is that of the brokers.
+    /// Records that the session's schema registry is the one that the brokers use.
     pub fn note_brokers_registry(&mut self) {
         self.has_brokers_schemas = true;
     }
@@ -94,7 +95,7 @@ impl Session {
         self.tables = BTreeMap::from_iter(tables.into_iter().map(|(name, it)| (name, it.into())));
     }
 
-    /// Sets the zone of later queries, unless they set their own. Fails unless it is an IANA name.
+    /// Sets the default time zone for later queries. Fails unless `name` is an IANA time zone.
     pub fn set_time_zone(&mut self, name: &str) -> Result<(), OperationError> {
         Environment::default()
             .in_time_zone(name)
@@ -134,8 +135,8 @@ impl Session {
         Ok(logs)
     }
 
-    /// Fails for a derived topic whose declaration cannot be read. A query would take it for a
-    /// plain topic, and count rows that later ones have replaced.
+    /// Reads a topic's traits. Fails for a derived topic whose declaration cannot be read, since a
+    /// query would treat it as a plain topic, and count rows that later ones have replaced.
     pub(super) async fn check_configs(&mut self, topic: &str) -> Result<Traits, OperationError> {
         let code = ErrorCode::TopicAuthorizationFailed;
         match self.client().describe_topic_configs(topic).await {
@@ -152,7 +153,7 @@ impl Session {
         }
         let target = format!("/api/topics/{}", ask::encoded(topic));
         let described: Value = match ask::call_with(self.client(), "GET", &target, None).await {
-            // Apache Kafka has no derived topics.
+            // The broker is Apache Kafka, which has no derived topics.
             Err(OperationError::Client(ClientError::Protocol { .. })) => {
                 return Ok(Traits::default());
             }
@@ -174,7 +175,7 @@ impl Session {
         .into())
     }
 
-    /// Adds the schema with this id, which a record of the batch has, to `schemas`.
+    /// Fetches schema `id`, which a record in `batch` uses, and adds it to `schemas`.
     pub(super) async fn fetch_schema(
         &mut self,
         partition: &TopicPartition,
@@ -209,7 +210,7 @@ impl Session {
         };
         match text {
             Some(text) => {
-                // The records of a schema that cannot be parsed are reported as unreadable.
+                // Ignore a schema that cannot be parsed: its records are reported as unreadable.
                 let schemas = schemas.clone();
                 drop(blocking(move || Ok(schemas.add(id, &text))).await?);
             }

@@ -17,13 +17,13 @@ use streamgauge_stream::state::sst::{RUN_CHUNK_BYTES, RunChunk, RunId, RunSource
 
 const SLOT_BYTES: u64 = RUN_CHUNK_BYTES as u64;
 
-/// The place for the temporary files of a session.
+/// The directory for a session's temporary files.
 #[derive(Clone, Debug)]
 pub(super) struct SpillDirectory {
     pub path: PathBuf,
-    /// This much free space is not for queries. A query stops spilling at half of the rest.
+    /// Free space that queries must not use. A query stops spilling at half of the remaining space.
     pub reserved_bytes: u64,
-    /// The options that the error for a full disk names.
+    /// The remedy that the error for a full disk suggests.
     pub advice: &'static str,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct SpillFile {
 struct Slots {
     file: Option<File>,
     bytes: u64,
-    /// The position of each chunk.
+    /// The file position of each chunk of each run.
     runs: BTreeMap<RunId, Vec<u64>>,
     free: Vec<u64>,
 }
@@ -71,7 +71,7 @@ impl SpillFile {
         })
     }
 
-    /// Fails unless the disk has so much free space for queries.
+    /// Fails unless the disk has `bytes` free, in addition to the reserved space.
     fn require_free(&self, file: &File, bytes: u64) -> io::Result<()> {
         let disk = rustix::fs::fstatvfs(file)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);

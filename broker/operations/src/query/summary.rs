@@ -1,4 +1,4 @@
-//! Reports how much a query has read, and why its rows may not be all.
+//! Reports how much a query has read, and why its result may be incomplete.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use streamgauge_diagnostics::{Warning, count_text};
 use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_protocol::memory::Shortage;
 
-/// What has ended a query early.
+/// The limit that ended a query early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Limit {
@@ -39,7 +39,7 @@ pub(super) struct Period {
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Summary {
-    /// The counts in a sentence.
+    /// A sentence that reports the counts.
     pub text: String,
     pub records: u64,
     /// The size of the fetched batches.
@@ -48,7 +48,7 @@ pub struct Summary {
     pub unreadable: u64,
     pub late: u64,
     pub limit: Option<Limit>,
-    /// If a limit has left out older records: the period of which none is missing.
+    /// If a limit excluded older records: the period whose records were all read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) covered: Option<Period>,
     #[serde(skip)]
@@ -69,7 +69,7 @@ pub struct Summary {
 impl Summary {
     pub(super) fn take_counts(&mut self, run: &Run) {
         (self.tally, self.warnings) = (run.tally(), run.warnings());
-        // A job samples its newest records, but a query those that it happens to read.
+        // Reword the warnings: unlike a job, a query does not sample the newest records.
         for warning in &mut self.warnings {
             warning.text = warning.text.replace("recent records", "sampled records");
         }
@@ -78,17 +78,17 @@ impl Summary {
         self.skipped = unreadable_warnings(run);
     }
 
-    /// If a limit has left out older records: the timestamp from which none is missing.
+    /// If a limit excluded older records: the timestamp from which all records were read.
     pub fn covered_since_ms(&self) -> Option<i64> {
         self.covered.map(|period| period.from)
     }
 
-    /// True if a window has lost a record, for its time or its order.
+    /// True if a record was dropped because it was late or had no usable event time.
     pub(super) fn has_lost_times(&self) -> bool {
         self.late > 0 || self.tally.unreadable.keys().any(|it| is_of_event_time(it))
     }
 
-    /// Writes the text and the warnings.
+    /// Fills in `text` and `warnings` from the counts. `time` is the query's duration.
     pub(super) fn conclude(&mut self, time: Duration) {
         let (records, size) = (count_text(self.records, "record"), size(self.bytes));
         self.text = format!("Read {records} ({size}) in {:.2} s", time.as_secs_f64());
@@ -109,7 +109,7 @@ impl Summary {
         let mut texts = self.skipped.clone();
         if let Some(Period { from, to }) = self.covered {
             let (from, to) = (timestamp_text(from), timestamp_text(to));
-            // The command has a memory limit too.
+            // Do not suggest `streamgauge sql` for a memory limit, since it has one too.
             let remedy = match self.limit {
                 Some(Limit::Memory) => "select fewer rows or columns",
                 _ => "narrow the query, or use `streamgauge sql`",

@@ -1,4 +1,4 @@
-//! The threads that help all queries of a process: one for each core but the first.
+//! The thread pool that all queries of a process share: one thread for each core but the first.
 //!
 //! They are neither tokio's workers nor its blocking threads, so no request waits in their queue.
 
@@ -17,7 +17,7 @@ static QUEUE: LazyLock<SyncSender<Task>> = LazyLock::new(|| {
     let receiver = Arc::new(Mutex::new(receiver));
     for _ in 0..*COUNT {
         let (builder, tasks) = (thread::Builder::new(), Arc::clone(&receiver));
-        // Without the thread, queries only take longer.
+        // Ignore a failure to spawn: without the thread, queries are only slower.
         drop(
             builder
                 .name("query".to_owned())
@@ -27,14 +27,14 @@ static QUEUE: LazyLock<SyncSender<Task>> = LazyLock::new(|| {
     sender
 });
 
-/// Drops the task if all threads are busy. Its query then does the work itself.
+/// Queues a task on the pool, or drops it if all threads are busy. Its query then does the work.
 pub(super) fn spawn(task: Task) {
     drop(QUEUE.try_send(task));
 }
 
 fn serve(tasks: &Mutex<Receiver<Task>>) {
     while let Some(task) = tasks.lock().ok().and_then(|tasks| tasks.recv().ok()) {
-        // The task's query fails, since it gets no result.
+        // Survive a panic. The task's query fails, since it gets no result.
         drop(catch_unwind(AssertUnwindSafe(task)));
         streamgauge_process::heap::trim();
     }

@@ -1,33 +1,34 @@
 //! Compares this broker's clock with those of the others. No broker takes its time from another:
-//! their clocks only decide whether a jump of its own is followed, and whether it deletes by age.
+//! their clocks only decide whether it follows a jump of its own clock, and whether it may delete
+//! data by age.
 //!
-//! Each clock is known by its lead over this broker's steady clock. A lead changes only when that
-//! clock is set, so it stays valid while its broker is away.
+//! Each clock is represented by its lead: its offset from this broker's steady (monotonic) clock. A
+//! lead changes only when that clock is set, so it stays valid while its broker is unreachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Clocks that differ by this much disagree.
+/// Two clocks disagree if they differ by at least this much.
 const ERROR_MS: u64 = 60_000;
-/// A smaller change of the system clock is always followed. Virtual machines make many.
+/// System clock changes below this size are always followed. They are common in virtual machines.
 const JUMP_MS: u64 = 5_000;
-/// Nothing expires so soon after a jump, since work in progress may have the time from before.
+/// Expiry pauses this long after a clock jump, since work in progress may use the earlier time.
 const SETTLE_MS: i64 = 5_000;
-/// Without another clock to ask, nothing expires for so long after a jump forward. A broker waits
-/// as long for the first answer of another.
+/// Expiry pauses this long after a forward jump if there is no other clock to compare with. A
+/// broker waits equally long for the first clock reading from another broker.
 const PROBATION_MS: i64 = 600_000;
 
 pub struct Agreement {
-    /// The lead of the broker's time.
+    /// The offset of the broker's time from the steady clock.
     pub lead_ms: i64,
     system_lead_ms: i64,
     others: BTreeMap<i32, i64>,
-    /// Since when there have been other brokers.
+    /// The steady time since which the cluster has had other brokers.
     others_since_ms: Option<i64>,
     pub jumps: u64,
     jumped_at_ms: i64,
-    /// The last jump of [`ERROR_MS`] or more. Smaller ones need no probation.
+    /// The steady time of the last jump of [`ERROR_MS`] or more. Smaller jumps need no probation.
     on_probation_since_ms: i64,
-    /// The last lead that has outlasted its probation.
+    /// The last `lead_ms` that stayed in effect for a whole probation period.
     proven_lead_ms: i64,
 }
 
@@ -35,15 +36,15 @@ pub struct Agreement {
 pub struct Comparison {
     /// The brokers whose system clocks are wrong.
     pub errors: BTreeMap<i32, ClockError>,
-    /// Whether this broker goes by a time that the majority refutes.
+    /// True if this broker's time disagrees with the majority of the clocks.
     pub is_outvoted: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockError {
-    /// Negative for a slow clock.
+    /// How far the clock is ahead. Negative for a slow clock.
     pub ahead_ms: i64,
-    /// Without a majority, the difference is that to this broker's time.
+    /// True if `ahead_ms` is relative to the majority's time; otherwise, to this broker's time.
     pub has_majority: bool,
 }
 
@@ -67,7 +68,7 @@ impl Agreement {
         self.others.retain(|broker, _| others.contains(broker));
     }
 
-    /// Ends the wait for the first answer of another broker.
+    /// Stops waiting for the first clock reading from another broker.
     pub fn stop_waiting(&mut self) {
         self.others_since_ms = self.others_since_ms.and(Some(i64::MIN));
     }
@@ -76,8 +77,8 @@ impl Agreement {
         self.others.insert(broker, lead_ms);
     }
 
-    /// Follows the system clock, unless at least half of all clocks are nearer to the time from
-    /// before its jump. Returns the size of a new jump.
+    /// Takes a system clock reading and follows it, unless at least half of all clocks are nearer
+    /// to the time from before its jump. Returns the size of the jump, if there is a new one.
     pub fn observe(&mut self, system_lead_ms: i64, steady_ms: i64) -> Option<i64> {
         let set_ms = system_lead_ms - std::mem::replace(&mut self.system_lead_ms, system_lead_ms);
         let is_against = |it: &i64| it.abs_diff(self.lead_ms) < it.abs_diff(system_lead_ms);
@@ -118,7 +119,7 @@ impl Agreement {
         }
     }
 
-    /// How far the broker's time may be behind the right one, if that is a minute or more.
+    /// How far the broker's time may be behind the correct time, or 0 if by less than a minute.
     pub fn behind_ms(&self) -> i64 {
         let right_ms = match self.leads().count() {
             1 => None,

@@ -1,8 +1,8 @@
 //! The clocks of the broker. Nothing else in the broker reads them.
 //!
 //! The broker's time is the system clock's, unless that has jumped away from the other brokers'
-//! clocks: then it goes on from before the jump, by the steady clock. [`agreement`] decides that,
-//! and whether the time is reliable enough to delete by.
+//! clocks. It then continues from before the jump, using the steady clock. [`agreement`] decides
+//! this, and whether the time is reliable enough to delete data by age.
 
 mod agreement;
 
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use crate::logging;
 
-/// The system clock may move this far against the steady clock before it is looked at again.
+/// Drift of the system clock against the steady clock that triggers a new check for a jump.
 const DRIFT_MS_MAX: u64 = 1_000;
 
 static PROCESS: Clock = Clock::new();
@@ -38,13 +38,13 @@ pub fn now_ms() -> i64 {
     }
 }
 
-/// Like [`now_ms`] when this is first asked, and passes evenly from then on, even if somebody sets
+/// Monotonic time: starts at [`now_ms`] on the first call, and is unaffected by later changes of
 /// the wall clock.
 pub fn steady_ms() -> i64 {
     current().steady_ms()
 }
 
-/// The system clock as it is, which brokers compare.
+/// The raw system clock in milliseconds since the epoch, which brokers compare with each other.
 pub fn system_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {
@@ -58,17 +58,18 @@ pub fn may_expire() -> bool {
     clock.steady_ms() >= clock.expires_from_ms.load(Acquire)
 }
 
-/// The time up to which ages count: `now_ms`, or the epoch while nothing may expire.
+/// The time to use in expiry checks: `now_ms`, or 0 while nothing may expire.
 pub fn expiry_ms(now_ms: i64) -> i64 {
     if may_expire() { now_ms } else { 0 }
 }
 
-/// The time from which the age of a write counts. A slow clock would make it look old later on.
+/// The time from which a write's age is measured: `now_ms`, corrected for a slow clock, which would
+/// later make the write look too old.
 pub fn write_ms(now_ms: i64) -> i64 {
     now_ms.saturating_add(current().behind_ms.load(Acquire))
 }
 
-/// How often [`now_ms`] has jumped. Deadlines from before a jump are void.
+/// The number of times [`now_ms`] has jumped. Deadlines from before a jump are invalid.
 pub fn jumps() -> u64 {
     current().jumps.load(Acquire)
 }
@@ -83,7 +84,7 @@ pub fn enter(clock: &'static Clock) {
     CURRENT.set(clock);
 }
 
-/// The atomics repeat what [`Agreement`] says, so that reading the time takes no lock.
+/// A broker's clock. The atomics mirror the [`Agreement`], so that reading the time takes no lock.
 pub struct Clock {
     origin: OnceLock<(Instant, i64)>,
     agreement: Mutex<Agreement>,
@@ -110,7 +111,7 @@ impl Clock {
         }
     }
 
-    /// Names the other brokers. If there are any, expiry waits for the first answer.
+    /// Sets the other brokers to compare clocks with. If there are any, expiry waits for a reading.
     pub fn compare_with(&self, others: &BTreeSet<i32>) {
         self.update(|agreement, steady_ms| agreement.compare_with(others, steady_ms));
     }
@@ -119,7 +120,7 @@ impl Clock {
         self.update(|agreement, _| agreement.stop_waiting());
     }
 
-    /// Takes another broker's [`system_ms`] of this moment.
+    /// Records another broker's current [`system_ms`].
     pub fn hear(&self, broker: i32, system_ms: i64) {
         self.update(|agreement, steady_ms| {
             agreement.hear(broker, system_ms.saturating_sub(steady_ms));
@@ -137,7 +138,8 @@ impl Clock {
         then_ms.saturating_add(since_ms)
     }
 
-    /// Returns the broker's time.
+    /// Applies `change`, rechecks the system clock and updates the atomics. Returns the broker's
+    /// time.
     fn update(&self, change: impl FnOnce(&mut Agreement, i64)) -> i64 {
         let mut agreement = self
             .agreement
@@ -153,7 +155,7 @@ impl Clock {
         self.jumps.store(agreement.jumps, Release);
         self.followed_ms
             .store(if is_followed { lead_ms } else { i64::MAX }, Release);
-        // Logging may read the clock.
+        // Release the lock first, since logging may read the clock.
         drop(agreement);
         if let Some(by_ms) = set_ms {
             logging::warn!(by_ms, is_followed, "the system clock has jumped");

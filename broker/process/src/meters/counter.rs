@@ -1,4 +1,4 @@
-//! Numbers that many threads may change.
+//! Counters and gauges that many threads may update.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -37,7 +37,7 @@ impl Gauge {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Counts one until the result is dropped.
+    /// Increments the gauge, and returns a guard that decrements it when dropped.
     pub fn count(self: &Arc<Self>) -> Counted {
         self.0.fetch_add(1, Ordering::Relaxed);
         Counted(Arc::clone(self))
@@ -54,14 +54,13 @@ impl Drop for Counted {
     }
 }
 
-/// Keeps a value off the cache lines of others. A line has 64 bytes, and processors fetch them in
-/// pairs.
+/// Aligns a value to its own cache lines. A line has 64 bytes, and processors fetch them in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct OwnLine<T>(pub T);
 
-/// A value for each of several threads, so that they need not wait for each other's cache lines.
-/// With more threads than values, some share one.
+/// One value per thread, to avoid contention on cache lines. With more threads than stripes, some
+/// threads share a value.
 #[derive(Debug)]
 pub struct Striped<T>(Box<[OwnLine<T>]>);
 

@@ -1,4 +1,4 @@
-//! How long things take, as counts in fixed ranges.
+//! Histograms of durations, with fixed buckets.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ const MICROSECOND: u64 = 1_000;
 const MILLISECOND: u64 = 1_000 * MICROSECOND;
 const SECOND: u64 = 1_000 * MILLISECOND;
 
-/// The upper bounds of the ranges, in nanoseconds; another range has everything above.
+/// The upper bounds of the buckets, in nanoseconds. One more bucket holds all longer durations.
 pub const BOUNDS_NS: [u64; 20] = [
     10 * MICROSECOND,
     20 * MICROSECOND,
@@ -40,11 +40,11 @@ pub struct Histogram {
     sum_ns: Counter,
 }
 
-/// What a histogram held at one moment, or what was added between two.
+/// A snapshot of a histogram, or the difference between two snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recorded {
-    /// How many were at most as long as each of [`BOUNDS_NS`] but longer than the one before; the
-    /// last number counts the longest.
+    /// The non-cumulative count of each bucket, whose inclusive upper bound is in [`BOUNDS_NS`].
+    /// The last element counts the durations above all bounds.
     pub ranges: [u64; RANGES],
     pub sum_ns: u64,
 }
@@ -91,8 +91,8 @@ impl Recorded {
         (count > 0).then(|| seconds(self.sum_ns) / count as f64)
     }
 
-    /// The time in seconds within which the given share of all was done, if times are spread evenly
-    /// within a range. `None` if nothing was recorded.
+    /// Estimates the `share` quantile in seconds, by linear interpolation within a bucket. `None`
+    /// if nothing was recorded.
     pub fn quantile(&self, share: f64) -> Option<f64> {
         let count = self.count();
         if count == 0 {

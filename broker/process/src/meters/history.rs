@@ -1,54 +1,52 @@
-//! The last minutes of a few figures, in memory, for charts and for quantiles of recent times.
+//! An in-memory history of a few metrics, for charts and for quantiles of recent request times.
 
 use std::collections::VecDeque;
 
 use super::ApiTimes;
 
-/// Between two samples.
 pub const SAMPLE_INTERVAL_MS: i64 = 5_000;
-/// A quarter of an hour.
+/// The number of samples that are kept: a quarter of an hour.
 pub const SAMPLES_MAX: usize = 180;
-/// Quantiles of request times are over so many intervals: a minute.
+/// The number of intervals that quantiles of request times cover: one minute.
 const RECENT_INTERVALS: usize = 12;
 
 /// The figures of one interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Sample {
-    /// Records a second that were appended to topics, without results and internal ones.
+    /// Records appended to topics per second, excluding job results and internal topics.
     pub records_in: f64,
-    /// Results a second of all jobs here.
+    /// Results per second of all jobs on this broker.
     pub results: f64,
-    /// Requests a second that were answered.
+    /// Requests completed per second.
     pub requests: f64,
-    /// How far the job is behind the clock that is furthest behind.
+    /// The largest delay of any job behind the clock.
     pub behind_ms: i64,
     /// The share of the machine's processors that the process used.
     pub cpu: f64,
-    /// The mean time of a sync; the last known one if there was none.
+    /// The mean duration of a sync, or the last known mean if the interval had no sync.
     pub sync_ms: f64,
-    /// The shares of time in which the threads for connections, and those that own partitions, had
-    /// nothing to do.
+    /// The idle fractions of the network threads and of the shard threads.
     pub network_idle: f64,
     pub shards_idle: f64,
 }
 
-/// The times of the APIs that were asked for, by name.
+/// The request times of each API that has had requests, with the API's name.
 pub type TimesByApi = Vec<(&'static str, ApiTimes)>;
 
 /// The samples since the broker started, but not more than [`SAMPLES_MAX`].
 #[derive(Debug, Default)]
 pub struct History {
-    /// When the last sample was taken; a multiple of the interval, so that samples of several
-    /// brokers belong together.
+    /// The time of the last sample. It is a multiple of the interval, so that the samples of
+    /// different brokers line up.
     at_ms: i64,
     samples: VecDeque<Sample>,
-    /// All times until each of the last samples.
+    /// The cumulative request times at each of the most recent samples.
     times: VecDeque<TimesByApi>,
 }
 
 impl History {
-    /// Adds the sample of the interval that ends at `at_ms`. After a pause, it counts for each
-    /// interval that was left out.
+    /// Adds the sample for the interval that ends at `at_ms`. After a pause, the sample is repeated
+    /// for each missed interval.
     pub fn push(&mut self, at_ms: i64, sample: Sample, times: TimesByApi) {
         let intervals = (at_ms - self.at_ms) / SAMPLE_INTERVAL_MS;
         if intervals <= 0 {
@@ -74,22 +72,22 @@ impl History {
         self.at_ms
     }
 
-    /// From the oldest to the newest.
+    /// The samples, oldest first.
     pub fn samples(&self) -> impl ExactSizeIterator<Item = &Sample> {
         self.samples.iter()
     }
 
-    /// `None` in the first seconds.
+    /// The latest sample. `None` before the first is taken.
     pub fn newest(&self) -> Option<Sample> {
         self.samples.back().copied()
     }
 
-    /// The request times of the last minute until the last sample.
+    /// The request times of the minute before the latest sample.
     pub fn recent_times(&self) -> TimesByApi {
         let Some(newest) = self.times.back() else {
             return Vec::new();
         };
-        // In the first minute, all times are recent.
+        // With less than a minute of samples, subtract nothing: all times are recent.
         let is_older = self.times.len() > RECENT_INTERVALS;
         let oldest = self.times.front().filter(|_| is_older);
         let since = |(name, times): &(&'static str, ApiTimes)| {

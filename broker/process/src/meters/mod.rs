@@ -1,7 +1,7 @@
-//! Counters that running code writes and anybody may read. `metrics` makes text of them.
+//! Counters that any code may update or read. `metrics` formats them as text.
 //!
-//! To count costs a few nanoseconds, also under load: threads do not write to the same cache lines,
-//! nothing is locked or allocated, and nothing is looked up by name.
+//! An update costs a few nanoseconds, even under load: threads do not write to the same cache
+//! lines, nothing is locked or allocated, and nothing is looked up by name.
 
 mod counter;
 mod histogram;
@@ -84,7 +84,7 @@ impl Meters {
 /// The meters of a shard.
 #[derive(Debug, Default)]
 pub struct ShardMeters {
-    /// How long the shard took to handle what had arrived, without syncs.
+    /// The duration of each event loop iteration, excluding syncs.
     pub turns: Histogram,
     /// How long syncs took, with their time in the queue. Acknowledged writes wait for one.
     pub syncs: Histogram,

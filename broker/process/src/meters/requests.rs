@@ -7,10 +7,10 @@ use streamgauge_protocol::versions::APIS;
 
 use super::{Histogram, Recorded, Striped};
 
-/// The times of all requests that were answered.
+/// The durations of all completed requests.
 #[derive(Debug)]
 pub struct Requests {
-    /// In the order of [`APIS`]. An API takes memory from its first request on.
+    /// In the order of [`APIS`]. An API's histograms are allocated at its first request.
     by_api: [OnceLock<Box<Striped<Times>>>; APIS.len()],
 }
 
@@ -23,9 +23,9 @@ struct Times {
 /// The times of one API's requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ApiTimes {
-    /// From the whole request to its answer.
+    /// The time from the complete arrival of a request to its response.
     pub total: Recorded,
-    /// Without the time for which a fetch waits for records.
+    /// The total time, minus the time that a fetch waits for records.
     pub busy: Recorded,
 }
 
@@ -38,8 +38,8 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// Notes an answered request. `waited` is the part of the time in which the broker only waited
-    /// for something to answer with.
+    /// Records a completed request. `waited` is the part of `total` that the broker spent only
+    /// waiting for data to return.
     pub fn record(&self, api_key: i16, total: Duration, waited: Duration) {
         let Ok(at) = APIS.binary_search_by_key(&api_key, |api| api.key) else {
             return;
@@ -49,7 +49,7 @@ impl Requests {
         times.busy.record(total.saturating_sub(waited));
     }
 
-    /// The APIs that were asked for, by name.
+    /// Returns the name and times of each API that has had requests.
     pub fn read(&self) -> Vec<(&'static str, ApiTimes)> {
         let apis = APIS.iter().zip(&self.by_api);
         apis.filter_map(|(api, times)| {

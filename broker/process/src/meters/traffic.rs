@@ -1,18 +1,18 @@
-//! What goes into topics and out of them.
+//! Counters of the traffic into and out of topics.
 
 use std::ops::AddAssign;
 
 use super::{Counter, OwnLine};
 
-/// Sums since the broker started. They never shrink, also when replicas and topics go.
+/// Totals since the broker started. They never decrease, even when replicas or topics are removed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Records that were appended here as the leader, and their bytes in the log.
     pub records_in: u64,
     pub bytes_in: u64,
-    /// Bytes of records that consumers got.
+    /// Bytes of records sent to consumers.
     pub bytes_out: u64,
-    /// This and the following numbers count the partitions in requests.
+    /// This and the following fields count partitions in requests, not whole requests.
     pub produced: u64,
     pub produce_failures: u64,
     pub fetched: u64,
@@ -31,7 +31,7 @@ impl AddAssign for Traffic {
     }
 }
 
-/// The answers to clients that produced to a topic or fetched from it.
+/// Counters of the produce and fetch responses for one topic.
 #[derive(Debug, Default)]
 pub struct Served(OwnLine<Counts>);
 
@@ -45,7 +45,7 @@ struct Counts {
 }
 
 impl Served {
-    /// Notes an answer to a producer about so many partitions.
+    /// Counts a produce response that covers `partitions` partitions.
     pub fn produced(&self, partitions: u64, failures: u64) {
         let counts = &self.0.0;
         counts.produced.add(partitions);
@@ -54,7 +54,7 @@ impl Served {
         }
     }
 
-    /// Notes an answer to a consumer about so many partitions.
+    /// Counts a fetch response that covers `partitions` partitions and returns `bytes` of records.
     pub fn fetched(&self, partitions: u64, failures: u64, bytes: u64) {
         let counts = &self.0.0;
         counts.fetched.add(partitions);

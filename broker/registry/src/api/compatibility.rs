@@ -7,11 +7,11 @@ use super::{Call, version_number};
 use crate::schema::Version;
 use crate::{Code, Error, Reply};
 
-/// So much of the earlier schema is shown with the objections.
+/// Maximum number of characters of the earlier schema to include in incompatibility messages.
 const SHOWN_CHARS_MAX: usize = 1000;
 
 impl Call<'_> {
-    /// Compares a schema with one version, or as a registration would.
+    /// Tests a schema for compatibility with `version` or, without one, as a registration would.
     pub(super) fn test(&self, subject: &str, version: Option<&str>) -> Reply {
         let mut live = self.store.live(subject);
         let earlier = match version.map(version_number).transpose()? {
@@ -43,7 +43,8 @@ impl Call<'_> {
         Ok(answer.to_string())
     }
 
-    /// Says what stands between the candidate and the latest version that it does not fit.
+    /// Returns the messages that explain why the candidate is incompatible with the newest version
+    /// that it conflicts with. Empty if it is compatible.
     pub(super) fn objections(
         &self,
         subject: &str,

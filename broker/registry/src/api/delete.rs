@@ -56,7 +56,8 @@ impl Call<'_> {
             (true, false) => return refuse(Code::SubjectNotSoftDeleted, IS_LIVE),
             (false, true) => return refuse(Code::SubjectSoftDeleted, IS_SOFT_DELETED),
             (false, false) => {
-                // Compaction keeps only the last such record, so it covers deleted versions, too.
+                // Include already deleted versions, since compaction keeps only the last such
+                // record.
                 self.records.push(Record::DeleteSubject {
                     subject: subject.to_owned(),
                     version: versions.last().map_or(0, |last| last.version),

@@ -1,4 +1,5 @@
-//! Answers a request from the store, and says which records to append before the answer counts.
+//! Handles a request against the store. Returns the reply, and the records that must be appended
+//! before the reply is valid.
 
 mod compatibility;
 mod delete;
@@ -44,7 +45,7 @@ pub fn decide(store: &Store, rights: &Rights, request: &Request) -> Decision {
     }
 }
 
-/// A request while it is decided.
+/// A request being handled, with the records that it will append.
 struct Call<'a> {
     store: &'a Store,
     request: &'a Request,
@@ -126,7 +127,8 @@ impl<'a> Call<'a> {
         ))
     }
 
-    /// The subject that a path means, if the caller may see it.
+    /// Resolves a subject name from a path, following its alias. Fails if the caller may not see
+    /// it.
     fn subject(&self, name: &'a str) -> Result<&'a str, Error> {
         let config = self.store.own_config(Some(plain(name)));
         let alias = config.and_then(|config| config.alias.as_deref());
@@ -135,7 +137,7 @@ impl<'a> Call<'a> {
         Ok(subject)
     }
 
-    /// The versions of a subject, of which there must be one.
+    /// Returns the versions of a subject. Fails if it has none.
     fn versions(&self, subject: &str, with_deleted: bool) -> Result<Vec<&'a Version>, Error> {
         let versions = self.store.versions(subject);
         let versions: Vec<_> = versions
@@ -172,7 +174,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// `None` stands for the latest version.
+/// Parses a version number. Returns `None` for the latest version (`latest` or -1).
 fn version_number(text: &str) -> Result<Option<i32>, Error> {
     match text.trim().parse() {
         Ok(number @ 1..) => Ok(Some(number)),

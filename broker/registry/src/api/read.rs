@@ -13,7 +13,8 @@ use crate::store::{context_of, plain};
 use crate::{Code, Error, Reply};
 
 impl<'a> Call<'a> {
-    /// Looks in the context of the parameter `subject`. Without a context, others count as well.
+    /// Finds a version by schema id, in the context of the `subject` parameter. If that names no
+    /// context, other contexts are searched too.
     pub(super) fn by_id(&self, id: &str) -> Result<&'a Version, Error> {
         let subject = plain(self.request.parameter("subject").unwrap_or_default());
         let holders = id.parse().into_iter().flat_map(|id| self.store.with_id(id));
@@ -38,7 +39,7 @@ impl<'a> Call<'a> {
             return Ok(visible);
         }
         if !holders.is_empty() {
-            // The refusal must not name the subjects.
+            // Deny access through `read_all`, whose error does not reveal the subjects' names.
             self.access.read_all()?;
         }
         Err(Error::new(
@@ -85,7 +86,7 @@ impl<'a> Call<'a> {
         entity
     }
 
-    /// The text in the `format` that the request names, if the schema's language has that format.
+    /// Returns the schema's text, in the requested `format` if its language has that format.
     pub(super) fn text(&self, version: &Version) -> Reply {
         match (version.schema.type_name(), self.request.parameter("format")) {
             ("PROTOBUF", Some("serialized")) | ("AVRO", Some("resolved")) => {
@@ -99,7 +100,7 @@ impl<'a> Call<'a> {
         Parsed::new(self.store.resolve(&version.subject, &version.schema)?)
     }
 
-    /// A schema with the texts of all that it refers to. Jobs ask for this.
+    /// Returns a schema with the texts of all its references. Jobs use this to decode records.
     pub(super) fn bundle(&self, version: &Version) -> Reply {
         self.access.read_all()?;
         let mut resolved = self.store.resolve(&version.subject, &version.schema)?;
@@ -179,7 +180,7 @@ impl<'a> Call<'a> {
         self.request.page(self.holders(schema).map(shown))
     }
 
-    /// The id that the schema has in each context.
+    /// Lists the id that the schema has in each context.
     pub(super) fn list_ids_of(&self, schema: &Version) -> Reply {
         let holders = self.store.all().filter(|each| each.guid() == schema.guid());
         let ids: BTreeSet<_> = holders
@@ -206,7 +207,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// The subjects that begin with `subjectPrefix`, in which `:*:` stands for any context.
+    /// The visible subjects that begin with `subjectPrefix`, in which `:*:` matches any context.
     fn subjects(&self) -> impl Iterator<Item = &'a str> {
         let prefix = plain(self.request.parameter("subjectPrefix").unwrap_or(":*:"));
         self.store.subjects().filter(move |subject| {
@@ -219,7 +220,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Whether the request wants deleted things listed, or others.
+    /// Whether the flags `deleted` and `deletedOnly` select an item with this deletion state.
     fn lists(&self, is_deleted: bool) -> bool {
         match self.request.flag("deletedOnly") {
             true => is_deleted,

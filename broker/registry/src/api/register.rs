@@ -1,4 +1,4 @@
-//! Registers a schema, or finds it among those that are there.
+//! Registers a schema, or looks it up among the registered ones.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -49,7 +49,7 @@ impl<'a> Call<'a> {
             mut schema,
         } = self.request.json()?;
         let imports = self.store.mode(Some(subject)) == Mode::Import;
-        // Some clients write zero for what they leave open.
+        // Some clients send zero for an unspecified id or version.
         let id = id.filter(|id| *id > 0 || imports && *id == 0);
         let version = version.filter(|version| *version > 0);
         let mut live: Vec<_> = self.store.live(subject).collect();
@@ -65,7 +65,8 @@ impl<'a> Call<'a> {
         }
         let mut candidate = self.candidate(subject, schema)?;
 
-        // Serializers register at every start, also while the subject is read-only.
+        // Look for an existing version before checking the mode: serializers register at every
+        // start, even while the subject is read-only.
         live.retain(|each| {
             id.is_none_or(|id| id == each.id)
                 && version.is_none_or(|version| version == each.version)
@@ -127,7 +128,8 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// A schema without metadata or rules gets those of the latest version. The config adds more.
+    /// Gives `schema` the latest version's metadata and rules if it has none of its own, then
+    /// merges in the config's defaults and overrides.
     pub(super) fn inherit(&self, subject: &str, schema: &mut Schema) {
         let config = self.store.config(Some(subject));
         let latest = self
@@ -155,7 +157,7 @@ impl<'a> Call<'a> {
 
     fn find_among(&self, versions: &[&'a Version], candidate: &Candidate) -> Option<&'a Version> {
         let wanted = &candidate.schema;
-        // Serializers know no metadata, and Java's writes out the Avro types that it refers to.
+        // Match leniently: serializers send no metadata, and Java's inlines referenced Avro types.
         let is_meant = |version: &Version| {
             let stored = &version.schema;
             let is_written_out = wanted.references.is_empty() && wanted.type_name() == "AVRO";
@@ -196,7 +198,7 @@ impl<'a> Call<'a> {
             ))
         };
         match (self.store.mode(Some(subject)) == Mode::Import, has_id) {
-            // An id concerns all subjects: the highest one would leave none for the others.
+            // Choosing an id needs registry-wide permission, as the highest would exhaust all ids.
             (true, true) => return self.access.change_all(),
             (true, false) => return refuse("not in read-write mode; an import needs an id"),
             (false, true) => return refuse("not in import mode, so the registry chooses ids"),
@@ -223,7 +225,7 @@ impl<'a> Call<'a> {
         Err(Error::new(Code::Incompatible, message))
     }
 
-    /// A schema that the registry has accepted once stays valid, in all subjects of its context.
+    /// Runs the checks for new schemas, unless a subject in the same context already has this one.
     pub(super) fn check_unless_stored(
         &self,
         subject: &str,
@@ -287,7 +289,8 @@ impl<'a> Call<'a> {
         Ok(version)
     }
 
-    /// A schema that comes back after its deletion gives up its old version, unless that is needed.
+    /// Removes soft-deleted versions of a schema that is registered again, unless they are
+    /// referenced.
     fn remove_predecessors(&mut self, new: &Version) {
         for old in self.store.versions(&new.subject) {
             let is_needed = || {
@@ -311,8 +314,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// A client that sends a descriptor gets one back. Python's client keeps the answer for its
-    /// deserializers, which cannot parse a text.
+    /// Returns the version as a serialized descriptor if the client sent one. Python's client
+    /// caches the response for its deserializers, which cannot parse schema text.
     fn show_as_sent(&self, version: &Version, candidate: &Candidate) -> Reply {
         if !candidate.came_serialized {
             return self.show_version(version);

@@ -42,7 +42,7 @@ impl Call<'_> {
             mut config,
             unknown,
         } = self.request.json()?;
-        // Clients send settings that are switched off, too.
+        // Tolerate unknown settings that are switched off, since clients send those too.
         let is_set = |value: &Value| !value.is_null() && *value != false && *value != "STRICT";
         if let Some((name, _)) = unknown.iter().find(|(_, value)| is_set(value)) {
             return Err(Error::new(
@@ -57,7 +57,8 @@ impl Call<'_> {
             config.compatibility_level = Some(level);
         }
         if config.alias.is_some() {
-            // An alias redirects the requests of other users, who may have more rights.
+            // An alias needs registry-wide permission, since it redirects the requests of other
+            // users, who may have more permissions.
             self.access.change_all()?;
         }
         let mut answer = json!(Config {

@@ -1,4 +1,4 @@
-//! Schema resolution as Avro specifies it. As in Java, namespaces and logical types do not count.
+//! Avro's schema resolution rules. As in Java, namespaces and logical types are ignored.
 
 use std::collections::{HashMap, HashSet};
 

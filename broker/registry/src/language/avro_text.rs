@@ -10,7 +10,7 @@ use streamgauge_formats::schema::Reference;
 
 use crate::Error;
 
-/// The deepest nesting of types, with their references written out.
+/// Maximum nesting depth of types, with references inlined.
 const DEPTH_MAX: usize = 200;
 const PRIMITIVES: [&str; 8] = [
     "null", "boolean", "int", "long", "float", "double", "bytes", "string",
@@ -18,7 +18,7 @@ const PRIMITIVES: [&str; 8] = [
 
 type Object = Map<String, Value>;
 
-/// Types from the `references` are written out where they are first used.
+/// Rewrites a schema in the stored form. Types from `references` are inlined at their first use.
 pub fn write(text: &str, references: &[Reference], sorts: bool) -> Result<String, Error> {
     let parse = |text: &str| text.parse::<Value>().map_err(Error::invalid_schema);
     let root = parse(text)?;
@@ -170,7 +170,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Adds the members that `out` does not have yet.
+    /// Copies the members of `object` that `out` does not have yet, other than those in `except`.
     fn properties(&self, object: &Object, except: &[&str], out: &mut Object) {
         let rest = object
             .iter()

@@ -1,7 +1,8 @@
-//! Whether a reader's JSON Schema accepts all that a writer's accepts.
+//! Checks whether a reader's JSON Schema accepts everything that a writer's accepts.
 //!
-//! The question is answered keyword by keyword, with the verdicts of Confluent's registry. So a new
-//! property is refused if the writer allowed any properties: its data may use the name otherwise.
+//! The schemas are compared keyword by keyword, with the same verdicts as Confluent's registry. So
+//! a new property is rejected if the writer allowed any properties: its data may already use that
+//! name differently.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,9 +13,9 @@ use super::json_schema::{Documents, Facet, Index, Node};
 use super::walk::{Obstacle, Walk, Walker};
 
 const PATTERN_BYTES_MAX: usize = 256 << 10;
-/// Compiling a pattern counts as so many steps of the walk.
+/// The number of walk steps that compiling a pattern costs.
 const STEPS_PER_PATTERN: usize = 5_000;
-/// Comparing two schemas costs some steps more than its visit.
+/// The walk steps that comparing two schemas costs, in addition to the visit itself.
 const STEPS_PER_PAIR: usize = 3;
 
 pub fn compare(reader: &Documents, writer: &Documents) -> Vec<Obstacle> {
@@ -85,7 +86,7 @@ impl<'a> Rules<'a> {
                 return other.iter().for_each(|other| self.schemas(reader, *other));
             }
             (Some(("allOf", own)), Some(("allOf", other))) => {
-                // Each demand of the reader must follow from one of the writer.
+                // Each constraint of the reader must be implied by one of the writer's.
                 for part in own {
                     if !other.iter().any(|other| self.accepts(part, *other)) {
                         match other.iter().find(|other| other.facet == part.facet) {
@@ -200,7 +201,7 @@ impl<'a> Rules<'a> {
                 .as_f64()
                 .zip(own.as_f64())
                 .map(|(other, own)| other / own);
-            // As doubles, 0.3 is not quite three times 0.1.
+            // Allow a rounding error: as doubles, 0.3 is not exactly three times 0.1.
             own == other
                 || ratio.is_some_and(|ratio| (ratio - ratio.round()).abs() <= ratio * 1e-15)
         });
@@ -215,7 +216,7 @@ impl<'a> Rules<'a> {
         });
     }
 
-    /// A keyword of the reader must be there for the writer too, with a value that `is_met`.
+    /// Reports an obstacle if the reader has `keyword`, and the writer lacks it or fails `is_met`.
     fn demand(
         &mut self,
         reader: Node<'a>,
@@ -270,7 +271,7 @@ impl<'a> Rules<'a> {
         Place::other(object, ["additionalProperties", "unevaluatedProperties"])
     }
 
-    /// A pattern that this engine cannot run is taken to match.
+    /// Whether `name` matches `pattern`. A pattern that cannot be compiled counts as a match.
     fn matches(&mut self, pattern: &'a str, name: &str) -> bool {
         let is_compiled = self.patterns.contains_key(pattern);
         if !self.spend(if is_compiled { 1 } else { STEPS_PER_PATTERN }) {
@@ -369,7 +370,7 @@ impl<'a> Rules<'a> {
     }
 
     fn arrays(&mut self, reader: Node<'a>, writer: Node<'a>) {
-        // The keywords for the items of a tuple, and for those behind them.
+        // A schema's keywords for the items of a tuple, and for the items after them.
         let keywords = |node: Node<'a>| match node.json.get("items") {
             Some(Value::Array(_)) => ("items", "additionalItems"),
             None => ("prefixItems", "additionalItems"),
@@ -392,7 +393,8 @@ impl<'a> Rules<'a> {
         self.demand(reader, writer, "uniqueItems", |_, _| true);
     }
 
-    /// Compares the schemas of all properties or items that are not declared one by one.
+    /// Compares the schemas for additional properties or items, which are not declared
+    /// individually.
     fn rest(&mut self, reader: Node<'a>, writer: Node<'a>, [keyword, writers]: [&str; 2]) {
         let (own, other) = (
             reader.child(&reader.json[keyword]),
@@ -414,7 +416,7 @@ impl<'a> Rules<'a> {
     }
 }
 
-/// The schema that holds for one property, or for one position in an array.
+/// The schema that applies to one property, or to one position in an array.
 #[derive(Clone, Copy)]
 enum Place<'a> {
     Declared(Node<'a>),

@@ -1,7 +1,7 @@
-//! Reads JSON Schema, drafts 4 to 2020-12, as far as comparing needs it.
+//! Parses JSON Schema, drafts 4 to 2020-12, as far as compatibility checks need.
 //!
-//! A schema may demand several things at once, such as a type and an enum. Each of them is a
-//! [`Facet`], and the schema counts as the `allOf` of its facets. A `$ref` must lead into the
+//! A schema may have several constraints at once, such as a type and an enum. Each of them is a
+//! [`Facet`], and the schema counts as the `allOf` of its facets. A `$ref` must point into the
 //! schema or one of its references: the registry fetches nothing.
 
 use std::collections::HashMap;
@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use streamgauge_formats::schema::{Reference, SchemaError};
 
-/// Each type with the keywords that speak of it.
+/// Each type with the keywords that imply it.
 const TYPES: [(&str, &[&str]); 7] = [
     (
         "object",
@@ -67,7 +67,7 @@ pub struct Documents {
 pub struct Node<'a> {
     pub json: &'a Value,
     pub facet: Facet,
-    /// The document, at which pointers begin.
+    /// The enclosing document, against which JSON pointers are resolved.
     root: &'a Value,
 }
 
@@ -88,7 +88,7 @@ pub struct Index<'a> {
     pub root: Node<'a>,
     /// Schemas by the name of their reference, their id or their anchor.
     named: HashMap<String, Node<'a>>,
-    /// The schemas of the own document that have a `$ref`.
+    /// The schemas in the main document that have a `$ref`.
     referring: Vec<Node<'a>>,
     validation_error: Option<String>,
 }
@@ -172,14 +172,15 @@ impl<'a> Index<'a> {
         found.or_else(|| self.named.get(&format!("#{fragment}")).copied())
     }
 
-    /// A relative address finds a document by the last part of its name.
+    /// Indexes `node` by `name`, and by its last path segment so that relative addresses resolve.
     fn name(&mut self, name: &str, node: Node<'a>) {
         let name = name.trim_end_matches('#');
         self.named.entry(file_name(name).to_owned()).or_insert(node);
         self.named.insert(name.to_owned(), node);
     }
 
-    /// Notes names and checks keywords. Recursion follows the text, whose depth serde_json bounds.
+    /// Indexes ids and anchors, and validates keywords. serde_json's depth limit bounds the
+    /// recursion.
     fn scan(&mut self, node: Node<'a>) {
         if !node.json.is_object() && !node.json.is_boolean() {
             self.validation_error = Some("a schema must be an object, true or false".to_owned());
@@ -239,7 +240,8 @@ impl<'a> Node<'a> {
         Node::new(json, self.root)
     }
 
-    /// The keyword that joins the parts of this schema, and the parts, if it has any.
+    /// The combining keyword (such as `allOf`) and the subschemas, if this schema has several
+    /// parts.
     pub fn parts(self) -> Option<(&'static str, Vec<Node<'a>>)> {
         let with = |facet| Node { facet, ..self };
         Some(match self.facet {

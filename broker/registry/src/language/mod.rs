@@ -19,10 +19,11 @@ use json_schema::Documents;
 use protobuf_file::ProtobufFile;
 use walk::Obstacle;
 
-/// Sets a text apart from one that the registry has made of a descriptor: see [`for_decoding`].
+/// A comment that distinguishes submitted text from text that the registry generated from a
+/// descriptor: see [`for_decoding`].
 const CAME_AS_TEXT: &str = "// Message indexes count only the messages that this text declares.\n";
 
-/// A stored schema in the form that tells decoders how records count its nested messages.
+/// Converts a stored schema to the form that shows decoders how its nested messages are indexed.
 ///
 /// Clients that register a Protobuf descriptor count the hidden message of each `map` field, and
 /// those that register a text do not. Both are stored as text, but only a descriptor is stored
@@ -64,7 +65,7 @@ impl Parsed {
         })
     }
 
-    /// Checks what only a new schema must meet.
+    /// Runs the checks that apply only to new schemas.
     pub fn check_as_new(&self) -> Result<(), Error> {
         match &self.tree {
             Tree::Avro(schema) => schema.check_defaults().map_err(Error::invalid_schema),
@@ -80,7 +81,7 @@ impl Parsed {
         matches!(&self.tree, Tree::Protobuf(file) if file.came_serialized)
     }
 
-    /// The schema as the registry writes it. Normalizing also sorts where order means nothing.
+    /// Rewrites the schema in its stored form. `normalizes` also sorts where order has no meaning.
     pub fn for_storing(self, normalizes: bool) -> Result<Parsed, Error> {
         let text = match &self.tree {
             Tree::Protobuf(file) if file.positions_are_ambiguous() && !file.came_serialized => {
@@ -95,7 +96,7 @@ impl Parsed {
             Tree::Protobuf(file) if normalizes || file.came_serialized => {
                 file.write(self.text(), normalizes)
             }
-            // The text keeps its comments.
+            // Store the text unchanged, to keep its comments.
             Tree::Protobuf(_) => return Ok(self),
         };
         Parsed::new(SchemaText {
@@ -115,7 +116,8 @@ impl Parsed {
         Ok(digest(&SHA256, text.as_bytes()).as_ref().to_vec())
     }
 
-    /// Avro with its references written out, or Protobuf as a descriptor in base64.
+    /// The alternative format: Avro with its references inlined, or a Protobuf descriptor in
+    /// base64.
     pub fn other_format(&self) -> Result<String, Error> {
         match &self.tree {
             Tree::Avro(_) => avro_text::write(self.text(), &self.source.references, false),
@@ -124,7 +126,7 @@ impl Parsed {
         }
     }
 
-    /// Empty if this schema can read all data that was written with the other one.
+    /// Returns the reasons why this schema cannot read data written with `writer`; empty if it can.
     pub fn obstacles_to_reading(&self, writer: &Parsed) -> Vec<Obstacle> {
         match (&self.tree, &writer.tree) {
             (Tree::Avro(reader), Tree::Avro(writer)) => avro_rules::compare(reader, writer),

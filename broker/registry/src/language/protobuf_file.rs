@@ -1,7 +1,7 @@
 //! A Protobuf schema with its custom options.
 //!
-//! Jobs parse schemas without these options. The registry must pass them on: clients find the
-//! fields that they are to encrypt by the tags in `(confluent.field_meta)`.
+//! Jobs parse schemas without these options. The registry must preserve them: clients find the
+//! fields to encrypt by the tags in `(confluent.field_meta)`.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,7 +12,7 @@ use streamgauge_formats::schema::{Reference, SchemaError, protobuf};
 
 use super::protobuf_text;
 
-/// The most messages within the value of one option.
+/// Maximum number of messages in the value of one option.
 const OPTION_MESSAGES_MAX: usize = 64;
 
 pub struct ProtobufFile {
@@ -35,7 +35,8 @@ impl ProtobufFile {
         })
     }
 
-    /// Writes the schema anew, unless that would lose something of its `source`.
+    /// Generates the schema's text from the descriptor. Returns `source` if that would lose
+    /// options.
     pub fn write(&self, source: &str, sorts: bool) -> String {
         match self.lacks_options {
             true => source.to_owned(),
@@ -74,7 +75,7 @@ fn with_options(
         return None;
     }
     let mut bytes = bytes.unwrap_or_else(|| file.encode_to_vec());
-    // The last of two names counts.
+    // Rename the file by appending a second `name` field, since the last value wins.
     let renaming = FileDescriptorProto {
         name: Some(plain.name().to_owned()),
         ..Default::default()
@@ -88,7 +89,7 @@ fn with_options(
     pool.get_file_by_name(plain.name())
 }
 
-/// The library reads the values of options with a recursion that has no bound.
+/// Whether an option is too deeply nested for the library, whose option parser recurses unbounded.
 fn has_deep_option(part: &Value) -> bool {
     match part {
         Value::Message(option) if option.descriptor().name() == "UninterpretedOption" => option

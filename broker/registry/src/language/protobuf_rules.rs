@@ -1,5 +1,5 @@
-//! The changes of a Protobuf schema that Confluent's registry refuses. Messages are matched by name
-//! and fields by number. Names of fields and all changes within enums are free.
+//! Finds the changes of a Protobuf schema that Confluent's registry rejects. Messages are matched
+//! by name and fields by number. Renaming fields and any change within enums are allowed.
 
 use std::collections::{HashMap, HashSet};
 
@@ -120,7 +120,7 @@ impl Rules {
                 if own.is_map_entry() == other.is_map_entry() =>
             {
                 if own.is_map_entry() || local_name(own) == local_name(other) {
-                    // Messages beside this one are compared where they are declared.
+                    // Skip messages of this file, which are compared where they are declared.
                     let are_declared_here = is_own(own) && is_own(other) && !own.is_map_entry();
                     if !are_declared_here {
                         self.messages(own, other);
@@ -154,7 +154,7 @@ impl Rules {
     }
 }
 
-/// Whether the schema itself declares the message. Its file comes after all that it imports.
+/// Whether the schema itself declares the message. Its file is last in the pool, after its imports.
 fn is_own(message: &MessageDescriptor) -> bool {
     message.parent_file().index() + 1 == message.parent_pool().files().len()
 }
@@ -164,7 +164,7 @@ fn local_name(message: &MessageDescriptor) -> &str {
     name.unwrap_or_default().trim_start_matches('.')
 }
 
-/// The same type for all that can read each other.
+/// Maps all mutually compatible scalar types to one representative type.
 fn encoding(kind: &Kind) -> Kind {
     match kind {
         Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Kind::Int64,

@@ -1,7 +1,7 @@
 //! Writes a Protobuf descriptor as `.proto` text, with the full names of types.
 //!
-//! Records name their message by its position, so messages keep their order. That includes the
-//! messages which map fields and groups declare on the side.
+//! Records identify their message by its index, so messages keep their order. That includes the
+//! messages that map fields and groups declare implicitly.
 
 use std::collections::HashSet;
 use std::fmt::Display;
@@ -13,7 +13,7 @@ use prost_reflect::{
     MessageDescriptor, ServiceDescriptor, Syntax, Value,
 };
 
-/// `sorts` puts imports in the order of their names, and fields in the order of their numbers.
+/// Returns the file's text. `sorts` orders imports by name and fields by number.
 pub fn write(file: &FileDescriptor, sorts: bool) -> String {
     let mut writer = Writer {
         text: String::new(),
@@ -31,7 +31,7 @@ struct Writer {
     depth: usize,
     syntax: Syntax,
     sorts: bool,
-    /// The groups so far. A forged descriptor may have one that holds itself.
+    /// The groups written so far. A forged descriptor may have a group that contains itself.
     written: HashSet<String>,
 }
 
@@ -157,7 +157,7 @@ impl Writer {
         if let Some(default) = &field.default_value {
             settings.push(match kind {
                 Kind::String => format!("default = {}", quoted(default.as_bytes())),
-                // Descriptors hold these escaped.
+                // A descriptor stores `bytes` defaults already escaped.
                 Kind::Bytes => format!("default = \"{default}\""),
                 _ => format!("default = {default}"),
             });
@@ -215,7 +215,7 @@ impl Writer {
                 .value
                 .iter()
                 .filter_map(|each| enumeration.get_value_by_name(each.name()));
-            // The first value is the default.
+            // Keep the first value in place when sorting, since it is the default.
             let first = values.next();
             for value in first
                 .into_iter()
@@ -313,7 +313,7 @@ fn declares_message(field: &FieldDescriptor) -> bool {
     field.is_map() || field.is_group()
 }
 
-/// Options as `name = value`, one for each value of a repeated option.
+/// Formats options as `name = value`, once for each value of a repeated option.
 fn assignments(options: &DynamicMessage) -> Vec<String> {
     let standard = options
         .fields()
@@ -332,7 +332,7 @@ fn assignments(options: &DynamicMessage) -> Vec<String> {
     assignments
 }
 
-/// The library's own text format would write maps in a different order each time.
+/// Formats an option value as literals. The library's own text format orders maps unpredictably.
 fn literals(value: &Value, kind: &Kind) -> Vec<String> {
     let members = |field: FieldDescriptor, value: &Value| -> String {
         let values = literals(value, &field.kind());
@@ -388,7 +388,7 @@ fn word(word: &str, is_there: bool) -> &str {
     if is_there { word } else { "" }
 }
 
-/// The name that a field has in JSON unless it says otherwise.
+/// The default JSON name of a field, used unless it sets `json_name`.
 fn camel_case(name: &str) -> String {
     let mut parts = name.split('_');
     let mut joined = parts.next().unwrap_or_default().to_owned();

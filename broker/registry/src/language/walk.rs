@@ -1,6 +1,6 @@
 //! The bookkeeping of a walk through a reader's and a writer's schema side by side.
 //!
-//! Types may be recursive, so each pair of types is visited once and taken to fit from then on. The
+//! Types may be recursive, so each pair of types is visited once and then assumed compatible. The
 //! walk is bounded in depth and steps. Schemas that exceed a bound count as incompatible.
 
 use std::fmt::Display;
@@ -15,10 +15,10 @@ const OBSTACLES_MAX: usize = 50;
 /// A reason why a reader cannot read a writer's data.
 #[derive(Debug)]
 pub struct Obstacle {
-    /// The name that Confluent's registry has for it.
+    /// The error type, as Confluent's registry names it.
     pub kind: String,
     path: String,
-    /// Goes on from "the reader's schema".
+    /// The rest of a sentence whose subject is the reader's schema, such as "has another type".
     detail: String,
 }
 
@@ -44,7 +44,7 @@ pub struct Walk<Pair> {
     visited: IndexSet<Pair>,
     path: Vec<String>,
     obstacles: Vec<Obstacle>,
-    /// Also counts obstacles that are not kept.
+    /// The number of obstacles found, including those that are not kept in `obstacles`.
     objections: usize,
     is_trying: bool,
     depth: usize,
@@ -73,13 +73,13 @@ impl<Pair> Walk<Pair> {
     }
 }
 
-/// The rules of one language.
+/// The compatibility rules of one schema language.
 pub trait Walker: Sized {
     type Pair: Hash + Eq;
 
     fn walk(&mut self) -> &mut Walk<Self::Pair>;
 
-    /// Counts work, and says whether the walk may go on.
+    /// Adds `steps` to the work done. Returns false once the step limit is exceeded.
     fn spend(&mut self, steps: usize) -> bool {
         let walk = self.walk();
         walk.steps = walk.steps.saturating_add(steps);
@@ -117,7 +117,8 @@ pub trait Walker: Sized {
         }
     }
 
-    /// Tries one of several ways. A way that fails leaves nothing behind.
+    /// Runs `compare` as a trial, and returns whether it found no obstacle. A failure is rolled
+    /// back.
     fn fits(&mut self, compare: impl FnOnce(&mut Self)) -> bool {
         let walk = self.walk();
         let (objections, visited) = (walk.objections, walk.visited.len());

@@ -29,7 +29,8 @@ impl fmt::Display for Candidate {
     }
 }
 
-/// The dirtiest of the logs that should be compacted, and how dirty the dirtiest log is at all.
+/// Returns the dirtiest log that is due for compaction, and the highest dirty ratio of any log that
+/// may be chosen.
 pub fn dirtiest(
     topics: &TopicRegistry,
     may_choose: impl Fn(&Arc<PartitionView>) -> bool,
@@ -83,11 +84,11 @@ fn is_due(config: &TopicConfig, dirt: &Dirt, partition: &PartitionHandle, now_ms
     let view = partition.view();
     match view.reader().dirty_since(view.last_stable_offset()) {
         Ok(since) => {
-            // A timestamp in the future does not tell a record's age.
+            // A future timestamp also counts as due, since the record's age is then unknown.
             let recent = now_ms.saturating_sub(config.max_compaction_lag_ms)..=now_ms;
             since.is_some_and(|since| !recent.contains(&since))
         }
-        // The compaction finds out what is wrong.
+        // Choose the log anyway, so that the compaction reports the error.
         Err(_) => true,
     }
 }

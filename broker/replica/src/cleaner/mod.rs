@@ -1,8 +1,9 @@
 //! Compacts the logs of topics with `cleanup.policy=compact`, on threads of its own.
 //!
-//! A cleaner takes the dirtiest log of this broker, as Kafka's `LogCleanerManager` does, and works
-//! through it in steps (`streamgauge_storage::log::compaction`). The partition's shard only says
-//! what is committed, and takes in the finished segments. Each replica compacts its own log.
+//! A cleaner picks the dirtiest log of this broker, as Kafka's `LogCleanerManager` does, and
+//! compacts it in steps (`streamgauge_storage::log::compaction`). The partition's shard only
+//! reports what is committed, and swaps in the finished segments. Each replica compacts its own
+//! log.
 
 mod choice;
 mod pace;
@@ -36,13 +37,13 @@ pub struct Cleaner {
     topics: Arc<TopicRegistry>,
     config: Arc<BrokerConfig>,
     pace: Pace,
-    /// The wait between two looks for work.
+    /// How long to sleep when there is no log to compact (`log.cleaner.backoff.ms`).
     backoff: watch::Sender<Duration>,
     logs: Mutex<Logs>,
     pub meters: CleanerMeters,
 }
 
-/// What the cleaner counts.
+/// The cleaner's metrics.
 #[derive(Debug, Default)]
 pub struct CleanerMeters {
     pub runs: Counter,
@@ -52,7 +53,7 @@ pub struct CleanerMeters {
     pub dirty_percent_max: Gauge,
     /// When a thread last looked for a log to compact, in milliseconds since the epoch.
     pub looked_at_ms: Gauge,
-    /// The following are of the last log that was compacted.
+    /// This and the next two gauges describe the most recent compaction.
     pub run_ms: Gauge,
     pub recopied_percent: Gauge,
     pub key_memory_percent: Gauge,
@@ -60,15 +61,15 @@ pub struct CleanerMeters {
     pub given_up: Gauge,
 }
 
-/// The logs that no thread is to choose.
+/// The logs that no cleaner thread may choose.
 #[derive(Default)]
 struct Logs {
-    /// A thread is compacting these.
+    /// Logs that a thread is compacting.
     under_way: HashSet<PartitionKey>,
-    /// These could not be compacted just now. They have their turn again after all others.
+    /// Logs whose compaction failed temporarily. They are retried after all other logs.
     passed_over: HashSet<PartitionKey>,
-    /// These cannot be compacted. Each replica that is opened has a view of its own, so a replica
-    /// that takes the place of another one is tried again.
+    /// Logs that cannot be compacted. Each opened replica has its own view, so storing the view
+    /// lets a replacement replica be tried again.
     given_up: HashMap<PartitionKey, Weak<PartitionView>>,
 }
 
@@ -82,7 +83,7 @@ impl Logs {
     }
 }
 
-/// Keeps other threads from a log while this one compacts it.
+/// A guard that stops other threads from choosing a log while this one compacts it.
 struct Claim<'a> {
     cleaner: &'a Cleaner,
     key: PartitionKey,
@@ -112,7 +113,7 @@ impl Cleaner {
         }
     }
 
-    /// Starts the threads. They end soon after `stopping` says so.
+    /// Starts the cleaner threads. They end soon after `stopping` becomes true.
     pub fn start(
         self: &Arc<Self>,
         stopping: &watch::Receiver<bool>,
@@ -135,12 +136,12 @@ impl Cleaner {
         (0..self.config.log_cleaner_threads).map(start).collect()
     }
 
-    /// Compacts one log after another until `stopping` says so. Blocks the thread for moments.
+    /// Compacts one log after another until `stopping` is true. Blocks the thread briefly at times.
     pub async fn run(self: Arc<Self>, mut stopping: watch::Receiver<bool>) {
         if !self.config.log_cleaner_enable {
             return;
         }
-        // The first look waits too, so that partitions and jobs recover before a large compaction.
+        // Start with a backoff, so that partitions and jobs recover before a large compaction.
         let mut had_work = false;
         while !*stopping.borrow_and_update() {
             let work = async {
@@ -161,8 +162,8 @@ impl Cleaner {
         }
     }
 
-    /// Takes the dynamic value of `log.cleaner.backoff.ms`, if there is one. It also applies to
-    /// waits that have begun.
+    /// Sets the dynamic value of `log.cleaner.backoff.ms`, or with `None` restores the static one.
+    /// It also applies to waits in progress.
     pub fn set_backoff_ms(&self, dynamic_ms: Option<i64>) {
         let next = millis(dynamic_ms.unwrap_or(self.config.log_cleaner_backoff_ms));
         self.backoff
@@ -183,16 +184,16 @@ impl Cleaner {
         self.logs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether there was a log to choose.
+    /// Compacts the dirtiest log that is due. Returns false if there was none.
     async fn compact_dirtiest(&self) -> bool {
         let now_ms = clock::now_ms();
         self.meters.looked_at_ms.set(now_ms);
-        // The compaction lags and the retention of tombstones are ages.
+        // Compaction lags and tombstone retention are ages, so they need a reliable clock.
         if !clock::may_expire() {
             return false;
         }
         let candidate = {
-            // Held until the log is claimed, so that two threads do not choose the same one.
+            // Hold the lock until the log is claimed, so that no other thread chooses it.
             let mut logs = self.logs();
             logs.given_up.retain(|_, view| view.strong_count() > 0);
             self.meters.given_up.set(logs.given_up.len() as i64);
@@ -215,12 +216,12 @@ impl Cleaner {
         let begun = Instant::now();
         match self.compact(&candidate).await {
             Ok(Some(outcome)) => self.note(&candidate, &outcome, begun.elapsed()),
-            // The log has changed since it was chosen, for instance because it was deleted, or it
-            // takes no writes now.
+            // Retry later: the log has changed since it was chosen (it may have been deleted), or
+            // it currently accepts no writes.
             Ok(None) => drop(self.logs().passed_over.insert(key)),
             Err(error) if error.lacks_room() => {
                 logging::warn!(partition = %candidate, %error, "the log could not be compacted");
-                // Another log may need less room, and leave more of it.
+                // Try the other logs first: they may need less disk space, and free some.
                 self.logs().passed_over.insert(key);
             }
             Err(error) => {

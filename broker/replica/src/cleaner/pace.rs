@@ -1,16 +1,16 @@
-//! Keeps compaction to `log.cleaner.io.max.bytes.per.second`.
+//! Throttles compaction to `log.cleaner.io.max.bytes.per.second`.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// The longest wait for one step, so that a very low rate does not keep a thread for hours.
+/// Maximum wait for one step, so that a very low rate does not stall a thread for hours.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub struct Pace {
     bytes_per_second: f64,
-    /// When all that was read and written so far will be within the rate.
+    /// The time at which all I/O so far will be within the rate limit.
     free_at: Mutex<Option<Instant>>,
 }
 
@@ -22,7 +22,7 @@ impl Pace {
         }
     }
 
-    /// Notes bytes that were read or written, and waits until they are within the rate.
+    /// Accounts for bytes read or written, and sleeps until they are within the rate limit.
     pub async fn spend(&self, bytes: usize) {
         let seconds = (bytes as f64 / self.bytes_per_second.max(1.0)).min(WAIT_MAX.as_secs_f64());
         let wait = Duration::from_secs_f64(seconds);

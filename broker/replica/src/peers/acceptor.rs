@@ -19,7 +19,7 @@ use super::frame::{Answer, Frame, OVERHEAD_BYTES_MAX};
 use super::handshake::{Hello, Protocol, Received, Refusal, Verdict, check_peer};
 use super::{Limits, Shared, joining, stopped};
 
-/// Accepts and serves other brokers until told to stop; then waits for those under way.
+/// Accepts and serves other brokers' connections until `stopping`, then waits for them to end.
 pub(super) async fn run(
     listener: TcpListener,
     shared: Arc<Shared>,
@@ -47,7 +47,8 @@ pub(super) async fn run(
                 () = place.displaced() => ConnectionError::Displaced,
                 ended = serve(stream, address, &mut place, &shared, &registry) => ended,
             };
-            // The broker that dialled logs the reason once. Here each attempt would be a line.
+            // Log at debug level, since this runs for every attempt. The dialling broker logs the
+            // reason once.
             logging::debug!(%address, why = %ended, "a broker's connection ended");
             drop(place);
         });
@@ -103,11 +104,12 @@ struct Opened {
     peer: i32,
     reader: FrameReader,
     writer: FrameWriter,
-    /// `None` for a [`joining`] peer, which does not replace the connection of a running broker.
+    /// The right to deliver the peer's messages. `None` for a [`joining`] peer, which does not
+    /// replace the connection of a running broker.
     turn: Option<Turn>,
 }
 
-/// Reads the hello, and refuses a sender that has the certificate of another.
+/// Reads the peer's hello. Rejects a sender whose TLS certificate is not that of its broker id.
 pub(super) async fn hear_hello(
     stream: TcpStream,
     tls: Option<&PeerTls>,
@@ -161,8 +163,8 @@ async fn open(
             .await?;
         return Err(ConnectionError::Refused(format!("{verdict:?}")));
     };
-    // The peer hears that it may begin only when its older connection delivers no more. So what it
-    // sends on two connections never mixes.
+    // Send the verdict only after the peer's older connection has stopped delivering, so that
+    // messages from two connections never interleave.
     let peer = sender.node_id;
     let turn = match sender.directory_id == joining::DIRECTORY_ID {
         true => None,
@@ -186,7 +188,7 @@ async fn read_frames(
     answers: mpsc::Sender<(u64, Answer)>,
     busy: mpsc::Sender<u64>,
 ) -> Result<std::convert::Infallible, ConnectionError> {
-    // Requests are dropped with the connection: nobody would get the answers.
+    // Dropping this set cancels the requests when the connection ends, as no response can be sent.
     let mut requests = JoinSet::new();
     loop {
         match reader.next().await? {
@@ -210,7 +212,7 @@ async fn read_frames(
                         .map_err(|_| ConnectionError::TooManyRequests)?,
                 }
             }
-            // This shows the inbox that a broker with nothing to send is there.
+            // Deliver an empty batch, so that the inbox registers an idle peer as alive.
             Frame::Ping => shared.inbox.raft(from, Vec::new()),
             Frame::Answer { .. } => return Err(ConnectionError::Direction("answers")),
         }
@@ -227,8 +229,8 @@ async fn handle(shared: Arc<Shared>, from: i32, payload: Bytes, mut reply: Reply
     reply.send(Answer::Done(answer));
 }
 
-/// A place among the answers, taken before the work on a request begins, so that giving the answer
-/// never waits. If the work ends without an answer, as after a panic, the request has failed.
+/// A slot in the response channel, reserved before a request is handled so that responding never
+/// waits. If it is dropped without a response, as after a panic, it sends `Answer::Failed`.
 struct Reply {
     correlation_id: u64,
     place: Option<mpsc::OwnedPermit<(u64, Answer)>>,
@@ -259,7 +261,7 @@ async fn write_answers(
             tokio::select! {
                 Some((correlation_id, answer)) = done.recv() => Frame::Answer { correlation_id, answer },
                 Some(correlation_id) = refused.recv() => Frame::Answer { correlation_id, answer: Answer::Busy },
-                // The reader, which holds the other ends, is gone, and this task is about to end.
+                // Both channels are closed: the reader has ended, and this task is about to end.
                 else => std::future::pending().await,
             }
         };
@@ -271,7 +273,7 @@ async fn write_answers(
     }
 }
 
-/// Knows which connection of each broker delivers.
+/// Tracks which connection of each broker may deliver its messages.
 #[derive(Default)]
 struct Registry {
     slots: Mutex<Slots>,
@@ -285,9 +287,9 @@ struct Slots {
 
 struct Slot {
     generation: u64,
-    /// Dropped to tell that connection that it has been replaced.
+    /// Dropping this notifies the slot's connection that it has been replaced.
     _replace: oneshot::Sender<()>,
-    /// Has a single permit: the connection that holds it delivers.
+    /// Has a single permit. Only the connection that holds it may deliver messages.
     turns: Arc<Semaphore>,
 }
 
@@ -305,10 +307,10 @@ impl Registry {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends the broker's present connection, if there is one, and waits until it has.
+    /// Closes the peer's current connection, if any, and waits until it has ended.
     async fn replace(self: &Arc<Self>, peer: i32) -> Turn {
         let (mut turn, turns) = self.register(peer);
-        // The semaphore is never closed, so there is always a permit in the end.
+        // The semaphore is never closed, so this cannot fail.
         turn.permit = turns.acquire_owned().await.ok();
         turn
     }
@@ -341,15 +343,15 @@ impl Registry {
 
 impl Turn {
     async fn replaced(&mut self) {
-        // Nothing is ever sent: the sender is dropped.
+        // Nothing is ever sent on this channel: the signal is that its sender is dropped.
         drop((&mut self.replaced).await);
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        // A connection that gave up waiting leaves the slot as it is, so that the next one waits
-        // for the same turn.
+        // A connection that never got the permit keeps the slot in place, so that the next one
+        // waits on the same semaphore.
         if self.permit.is_none() {
             return;
         }

@@ -13,14 +13,14 @@ use super::Limits;
 use super::frame::{Frame, FrameError, LENGTH_BYTES, checked_length};
 use super::handshake::{HANDSHAKE_BYTES_MAX, HandshakeError, Protocol, remedy};
 
-/// Room kept for reading while no large frame is under way.
+/// The buffer space reserved for a read while waiting for a frame's length.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Memory for frames up to this size is reserved at once, so that they are not moved while they
-/// arrive. For larger ones memory grows with what arrives, not with what is announced.
+/// Memory for frames up to this size is reserved at once, so that they are not copied while they
+/// arrive. For larger frames, memory grows with the bytes received, not with the announced length.
 const RESERVE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Slices given to the kernel in one write: the most that Linux takes.
+/// Maximum number of slices in one vectored write, which is Linux's limit.
 const WRITE_SLICES_MAX: usize = 1024;
 
 /// Why a connection ended.
@@ -44,7 +44,7 @@ pub enum ConnectionError {
     Refused(String),
     #[error("it speaks version {0} of the protocol{remedy}", remedy = remedy(*.0))]
     Version(u8),
-    /// This broker does not work with the other side's release.
+    /// This broker is incompatible with the peer's release.
     #[error("{0}")]
     Release(String),
     #[error("{0} do not travel in this direction")]
@@ -70,7 +70,7 @@ impl ConnectionError {
     }
 }
 
-/// The two halves of a connection.
+/// Splits a connection into its frame reader and frame writer.
 pub(super) fn halves(stream: Stream, limits: &Limits) -> (FrameReader, FrameWriter) {
     let (reading, writing) = tokio::io::split(stream);
     let reader = FrameReader {
@@ -99,7 +99,7 @@ impl FrameReader {
         Ok(Frame::decode(bytes)?)
     }
 
-    /// A message of the handshake, without its length.
+    /// Reads a handshake message, and returns it without its length prefix.
     pub async fn next_handshake(&mut self) -> Result<Bytes, ConnectionError> {
         self.next_bytes(HANDSHAKE_BYTES_MAX).await
     }
@@ -112,7 +112,7 @@ impl FrameReader {
             }
         };
         while self.received.len() < LENGTH_BYTES + length {
-            // Reserve only what is missing: to make room beyond the frame would move it again.
+            // Reserve only the missing bytes, since reserving more would copy the frame again.
             let missing = LENGTH_BYTES + length - self.received.len();
             self.read(missing.min(RESERVE_BYTES_MAX)).await?;
         }
@@ -158,7 +158,7 @@ impl FrameWriter {
                 .map(|piece| IoSlice::new(piece))
                 .collect();
             let writing = self.stream.write_vectored(&slices);
-            // The other side may be alive and still not read. Its buffers are full then.
+            // Use a timeout, since a live peer may stop reading and let its buffers fill up.
             let mut written = match timeout(self.silence_max, writing).await {
                 Ok(Ok(0)) => return Err(ConnectionError::Closed),
                 Ok(written) => written?,

@@ -1,4 +1,4 @@
-//! The connection that this broker keeps open to another, for all that it sends there.
+//! The outgoing connection that this broker keeps open to a peer, for everything it sends there.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,11 +44,11 @@ impl Dialer {
         }
     }
 
-    /// Keeps dialling the peer. Ends when nobody is left to set its address.
+    /// Keeps dialling the peer. Returns when the sender of the `address` channel is dropped.
     async fn dial(&mut self) {
         let limits = &self.shared.limits;
         let mut backoff = Backoff::new(limits.redial_wait_min, limits.redial_wait_max);
-        // A peer that is away for long gets one line in the log, not one a second.
+        // The last error logged, so that a long outage gives one log line, not one per second.
         let mut logged: Option<String> = None;
         loop {
             let address = self.address.borrow_and_update().clone();
@@ -72,8 +72,8 @@ impl Dialer {
                 }
             };
             let was_connected = lose(&self.link, &self.shared);
-            // A connection that is closed as soon as it opens counts like one that does not open.
-            // (Two brokers of the same id do that to each other.)
+            // Reset the backoff only after a lasting connection. One that closes at once, as with
+            // two brokers of the same id, counts as a failed attempt.
             if was_connected && begun.elapsed() >= limits.silence_max {
                 backoff.reset();
                 logged = None;
@@ -84,15 +84,15 @@ impl Dialer {
                 logging::warn!(peer, %address, %why, was_connected, "no connection to a broker");
                 logged = Some(why);
             }
-            // Brokers that have lost the same peer must not all return to it at once.
+            // Add jitter, so that brokers that lost the same peer do not all reconnect at once.
             let wait = backoff.next_wait_with_jitter(Uuid::new_v4().as_u64_pair().1);
-            // A change of the address is seen at the top of the loop.
+            // An address change ends the wait early, and is handled at the top of the loop.
             drop(timeout(wait, changed(&mut self.address)).await);
         }
     }
 }
 
-/// Waits for a change, and leaves it to be seen by the next one who asks.
+/// Waits for an address change, and leaves it marked as unseen for the next check.
 async fn changed(address: &mut watch::Receiver<Option<String>>) {
     if address.changed().await.is_ok() {
         address.mark_changed();
@@ -169,7 +169,7 @@ async fn open(
     }
 }
 
-/// Connects, says hello and reads the verdict.
+/// Connects to a peer, sends `hello` and reads the peer's verdict.
 pub(super) async fn greet(
     hello: &Hello,
     address: &str,
@@ -177,7 +177,7 @@ pub(super) async fn greet(
     limits: &Limits,
 ) -> Result<(FrameReader, FrameWriter, Verdict), ConnectionError> {
     let stream = TcpStream::connect(address).await?;
-    // Frames are complete when they are written; waiting for more would only delay them.
+    // Disable Nagle's algorithm: frames are written whole, so waiting would only delay them.
     stream.set_nodelay(true)?;
     let stream = match tls {
         Some(tls) => tls.connect(hello.target, stream).await?,

@@ -1,9 +1,9 @@
 //! The ids of data directories that replace lost ones.
 //!
 //! A broker's first directory has a random id. The controller chooses the id of each later one: a
-//! UUID of version 8 that ends in the epoch of the metadata quorum at which the former directory
-//! was given up. So a broker whose metadata is behind can tell a later directory of a peer from an
-//! earlier one, and the directory itself says that it is a replacement.
+//! version 8 UUID that ends in the metadata quorum's epoch at which the former directory was
+//! abandoned. So a broker whose metadata is behind can still order a peer's directories, and the id
+//! itself shows that a directory is a replacement.
 
 use uuid::{Builder, Uuid};
 

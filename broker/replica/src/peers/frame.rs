@@ -12,10 +12,10 @@
 //! ```
 //!
 //! Numbers are big-endian; the length counts what follows it. The CRC-32 covers the length and
-//! everything from the type to the end of the head. It does not cover the data: these are the
-//! bodies of record batches ([`wire`] says which), which carry the CRC-32C of whoever produced
-//! them. To sum gigabytes twice on their way from disk to socket would cost more than the rest of
-//! sending them. The replica that appends a batch from a peer checks the batch's checksum first.
+//! everything from the type to the end of the head. It does not cover the data, which are the
+//! bodies of record batches (see [`wire`]) and carry their producer's CRC-32C. Checksumming them
+//! twice between disk and socket would cost more than the rest of sending them. The replica that
+//! appends a batch from a peer verifies the batch's checksum first.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crc32fast::Hasher;
@@ -26,21 +26,21 @@ use crate::replication::hibernation::Mark;
 use crate::replication::wire::{self, WireError};
 use crate::shard::view::PartitionKey;
 
-/// The length in front of every frame.
+/// The size of the length prefix of every frame.
 pub const LENGTH_BYTES: usize = 4;
 
-/// Checksum, type and the head's length.
+/// The size of the fixed fields: checksum, type and head length.
 const FIXED_BYTES: usize = 4 + 1 + 4;
 const PREFIX_BYTES: usize = LENGTH_BYTES + FIXED_BYTES;
 
-/// The most bytes that a frame takes beside its payload or its messages.
+/// The maximum size of a frame, excluding its payload or its messages.
 pub const OVERHEAD_BYTES_MAX: usize = PREFIX_BYTES + 16;
 
-/// The bytes that a message takes beside its own: they name the group that it is for.
+/// The size of the Raft group id (topic id and partition) that precedes each message.
 pub const GROUP_BYTES: usize = 16 + 4;
 
-/// The most messages in one frame. A message in memory is some ten times as large as the smallest
-/// on the wire, so their number is bounded as well as their bytes.
+/// Maximum number of messages in one frame. A message in memory is about ten times as large as the
+/// smallest on the wire, so their number is bounded as well as their bytes.
 pub const MESSAGES_MAX: usize = 64 * 1024;
 
 const TYPE_RAFT: u8 = 1;
@@ -85,7 +85,7 @@ pub enum Frame {
         answer: Answer,
     },
     Ping,
-    /// A shard is alive.
+    /// A heartbeat that shows that one of the sender's shards is alive.
     ShardHeartbeat(Mark),
 }
 
@@ -93,9 +93,9 @@ pub enum Frame {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Done(Bytes),
-    /// Too many requests were under way.
+    /// The request was rejected because too many were in flight.
     Busy,
-    /// The work on the request ended without an answer.
+    /// The request's handler ended without a response.
     Failed,
 }
 
@@ -112,7 +112,7 @@ pub fn checked_length(length: [u8; LENGTH_BYTES], bytes_max: usize) -> Result<us
 }
 
 impl Frame {
-    /// The pieces to be written, one after the other. Record data and payloads are not copied.
+    /// Encodes the frame as buffers to write in order. Record data and payloads are not copied.
     pub fn encode(&self) -> Result<Vec<Bytes>, FrameError> {
         match self {
             Frame::Raft(messages) => encode_raft(messages),
@@ -145,7 +145,7 @@ impl Frame {
         }
     }
 
-    /// Reads a frame without its length. Record data and payloads are slices of it.
+    /// Decodes a frame, given without its length prefix. Record data and payloads are slices of it.
     pub fn decode(mut frame: Bytes) -> Result<Frame, FrameError> {
         let short = |_| FrameError::Short("fixed fields");
         let length = u32::try_from(frame.len()).map_err(|_| FrameError::Short("length"))?;
@@ -237,12 +237,13 @@ fn decode_answer(head: &mut Bytes) -> Result<Answer, FrameError> {
     }
 }
 
-/// Begins a frame with room for the prefix, which is known last.
+/// Starts a frame with a zeroed prefix, which `seal` fills in last.
 fn start() -> BytesMut {
     BytesMut::zeroed(PREFIX_BYTES)
 }
 
-/// Fills in the prefix. The frame's head is what follows the prefix in `head`, and then `tail`.
+/// Fills in the prefix and returns the frame's buffers. The frame's head consists of the bytes
+/// after the prefix in `head`, followed by `tail`.
 fn seal(
     kind: u8,
     mut head: BytesMut,

@@ -1,4 +1,4 @@
-//! How a connection between two brokers opens.
+//! The handshake that opens a connection between two brokers.
 //!
 //! ```text
 //! hello   length u32 │ magic u32 │ version u8 │ crc u32 │ sender i32 │ target i32 │
@@ -7,13 +7,13 @@
 //! ```
 //!
 //! The verdict is 0 for refused, 1 for accepted, 2 for disowned. Numbers are big-endian. The length
-//! counts what follows it, the CRC-32 covers what follows it, and texts go to the end. The fields
-//! before the checksum stay the same in all versions, so that brokers of two versions can at least
-//! tell each other that they differ.
+//! and the CRC-32 each cover the bytes after them, and a string extends to the end of the message.
+//! The fields before the checksum are the same in all versions, so that brokers can always detect a
+//! version mismatch.
 //!
-//! Versions 2 and 3 have the same fields. The number tells this release from earlier ones, with
-//! which a broker works only under conditions; see [`super::Inbox::check_earlier`]. A broker dials
-//! with version 3, and again with version 2 if the answer has that version.
+//! Versions 2 and 3 have the same fields. Version 3 distinguishes this release from earlier ones,
+//! which a broker accepts only conditionally; see [`super::Inbox::check_earlier`]. A broker dials
+//! with version 3, and retries with version 2 if the response has that version.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
@@ -25,25 +25,25 @@ use super::joining;
 const MAGIC: u32 = 0x5347_5052;
 const VERSION: u8 = Protocol::Current as u8;
 
-/// The versions that this broker speaks.
+/// The versions of the inter-broker protocol that this broker supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// That of the last release, and of all before it but the first.
+    /// The version of all earlier releases except the first.
     Earlier = 2,
     Current = 3,
 }
 
-/// What to do about a broker of version 1, which only the first release speaks.
+/// The hint for a peer with protocol version 1, which only the first release uses.
 const FULL_RESTART: &str = "a rolling upgrade from that release is not possible: stop all brokers, \
     then start all with the new program (see docs/operations/upgrading.md)";
 
-/// Handshakes are small, since the other side has not proven anything before them.
+/// The size limit of a handshake. It is small because the peer is not verified yet.
 pub const HANDSHAKE_BYTES_MAX: usize = 4 * 1024;
 
-/// Texts longer than this are cut. A cluster id that we made has 22 characters.
+/// Longer strings in a handshake are truncated. A generated cluster id has 22 characters.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// Why bytes are not a handshake.
+/// An error in decoding a handshake message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
     #[error("it does not speak the protocol between brokers")]
@@ -60,7 +60,7 @@ pub enum HandshakeError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub node_id: i32,
-    /// The id of the broker's log directory. It tells a wiped broker from its former self.
+    /// The id of the broker's log directory. It reveals that a broker's disk was wiped.
     pub directory_id: Uuid,
     /// `None` until the broker has learned it.
     pub cluster_id: Option<String>,
@@ -70,12 +70,12 @@ pub struct Identity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
     pub sender: Identity,
-    /// The broker that the sender believes to have dialled.
+    /// The id of the broker that the sender intends to reach.
     pub target: i32,
     pub protocol: Protocol,
 }
 
-/// A first message: of our version, or of one whose content we cannot know.
+/// A received handshake message: decoded, or of an unsupported protocol version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Received<T> {
     Known(T),
@@ -87,7 +87,7 @@ pub enum Received<T> {
 pub enum Verdict {
     Accepted,
     Refused(String),
-    /// The sender is refused whenever it comes: its id belongs to another directory, or its
+    /// The sender is refused permanently: its id is registered with another directory, or its
     /// release is too old.
     Disowned(String),
 }
@@ -115,13 +115,13 @@ pub enum Refusal {
     OtherDirectory(i32),
 }
 
-/// Decides on a hello. `known` returns the directory with which the cluster knows a broker's id.
-/// Two brokers may talk if one of them does not know its cluster yet: that is how it learns it.
+/// Checks whether to accept a hello. `known` returns the directory id that is registered for a
+/// broker id. A broker without a cluster id may connect to any other, since that is how it learns
+/// the id.
 ///
-/// A broker that comes with another directory has forgotten its votes and what it acknowledged.
-/// With its help a majority could forget it, too. So such a broker is not listened to at all,
-/// unless it is a joining peer, or the controller has given it a later directory than the known
-/// one.
+/// A broker with a different directory has lost its votes and the entries that it acknowledged, so
+/// a majority that includes it could lose those entries too. It is therefore refused, unless it is
+/// a joining peer, or the controller has assigned it a newer directory than the registered one.
 pub fn check_peer(
     hello: &Received<Hello>,
     own: &Identity,
@@ -163,7 +163,7 @@ pub fn check_peer(
 }
 
 impl Hello {
-    /// The whole message, with its length.
+    /// Encodes the hello, including its length prefix.
     pub fn encode(&self) -> Bytes {
         let mut body = BytesMut::new();
         body.put_i32(self.sender.node_id);
@@ -173,7 +173,7 @@ impl Hello {
         seal(self.protocol, &body)
     }
 
-    /// Reads a message without its length.
+    /// Decodes a hello from the bytes after its length prefix.
     pub fn decode(bytes: Bytes) -> Result<Received<Hello>, HandshakeError> {
         let (protocol, mut body) = match open(bytes)? {
             Received::Known(opened) => opened,
@@ -207,7 +207,7 @@ impl Received<Hello> {
 }
 
 impl Verdict {
-    /// The whole message, with its length.
+    /// Encodes the verdict, including its length prefix.
     pub fn encode(&self, protocol: Protocol) -> Bytes {
         let mut body = BytesMut::new();
         match self {
@@ -224,7 +224,7 @@ impl Verdict {
         seal(protocol, &body)
     }
 
-    /// Reads the answer to a hello in that protocol, without its length.
+    /// Decodes the verdict from the bytes after its length prefix. `spoken` is the hello's version.
     pub fn decode(bytes: Bytes, spoken: Protocol) -> Result<Received<Verdict>, HandshakeError> {
         let mut body = match open(bytes)? {
             Received::Known((protocol, body)) if protocol == spoken => body,
@@ -232,7 +232,7 @@ impl Verdict {
             Received::OtherVersion(version) => return Ok(Received::OtherVersion(version)),
         };
         let verdict = body.try_get_u8().map_err(|_| HandshakeError::Short)?;
-        // The reason goes to the log, where it must not look like other lines.
+        // Escape the reason, so that the peer cannot forge lines in this broker's log.
         let reason = text(&body)?.escape_debug().to_string();
         Ok(Received::Known(match verdict {
             1 => Verdict::Accepted,
@@ -242,7 +242,7 @@ impl Verdict {
     }
 }
 
-/// The end of a message about a broker of another version.
+/// The hint to append to a version mismatch error. Empty unless `version` is too old.
 pub(super) fn remedy(version: u8) -> String {
     match version < Protocol::Earlier as u8 {
         true => format!("; {FULL_RESTART}"),
@@ -252,7 +252,7 @@ pub(super) fn remedy(version: u8) -> String {
 
 fn seal(protocol: Protocol, body: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(13 + body.len());
-    // Texts are cut, so this is far below the limit.
+    // The cast cannot overflow, because the strings in `body` are truncated.
     out.put_u32((9 + body.len()) as u32);
     out.put_u32(MAGIC);
     out.put_u8(protocol as u8);

@@ -36,14 +36,14 @@ pub struct JoiningPeer<'a> {
 #[derive(Debug)]
 pub enum Response {
     Answered(Bytes),
-    /// The other broker is a joining peer too, or its settings contradict this one's.
+    /// The other broker is a joining peer too, or its settings conflict with this broker's.
     Refused(String),
     /// The other broker knows the node id, and runs a release without support for joining peers.
     Disowned(String),
 }
 
 impl<'a> JoiningPeer<'a> {
-    /// `cluster_id` is the one in the broker's settings.
+    /// Creates a joining peer. `cluster_id` comes from the broker's settings.
     pub fn new(node_id: i32, cluster_id: Option<String>, tls: Option<&'a PeerTls>) -> Self {
         let identity = Identity {
             node_id,

@@ -1,5 +1,5 @@
-//! The state that the rest of the broker shares with a peer's own task: the peer's outbox, and the
-//! requests that wait for answers.
+//! The state shared between a peer's connection task and the rest of the broker: the peer's outbox,
+//! and the requests that await a response.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,9 +21,9 @@ pub(super) struct Link {
     limits: Limits,
     /// Locked for moments only, and never across an await.
     state: Mutex<State>,
-    /// Something was queued.
+    /// Notified when an item is added to the outbox.
     queued: Notify,
-    /// Something was dropped.
+    /// Notified when Raft messages are dropped.
     dropped: Notify,
 }
 
@@ -78,8 +78,8 @@ impl Link {
         }
     }
 
-    /// Whether the other side would take the message. If it would not, it would close the
-    /// connection, and all groups would lose the connection again and again.
+    /// Whether the message is valid and fits in a frame. Otherwise the peer would close the
+    /// connection, which all groups share, each time the message is resent.
     fn is_sendable(&self, message: &GroupMessage) -> bool {
         let group = message.group;
         if let Err(error) = wire::check(&message.message) {
@@ -99,7 +99,7 @@ impl Link {
         true
     }
 
-    /// Queues a shard heartbeat. It is dropped if it does not fit: there will be another.
+    /// Queues a shard heartbeat, or drops it if the outbox is full, since another will follow.
     pub fn shard_heartbeat(&self, mark: Mark) {
         if self.state().outbox.push_shard_heartbeat(mark).is_ok() {
             self.queued.notify_one();
@@ -180,7 +180,7 @@ impl Link {
         was_connected
     }
 
-    /// Gives an answer to the request that waits for it. If none does, the answer came too late.
+    /// Passes a response to the waiting request. A response that arrives too late is discarded.
     pub fn answered(&self, correlation_id: u64, answer: Answer) {
         let waiting = self.state().waiting.remove(&correlation_id);
         if let Some(waiting) = waiting {
@@ -188,8 +188,7 @@ impl Link {
         }
     }
 
-    /// The frames to be written next, as soon as there are any. Those that were taken before have
-    /// been written.
+    /// Waits for the next frames to write. The frames of the previous call count as written.
     pub async fn next_frames(&self) -> Vec<Frame> {
         let limits = &self.limits;
         let bytes_max = limits.batch_bytes.min(limits.frame_bytes_max);
@@ -202,7 +201,7 @@ impl Link {
         }
     }
 
-    /// Groups whose messages were dropped, as soon as there are any.
+    /// Waits until messages have been dropped, and returns their Raft groups.
     pub async fn next_dropped(&self) -> Vec<PartitionKey> {
         loop {
             let groups = self.take_dropped();
@@ -218,7 +217,7 @@ impl Link {
     }
 }
 
-/// Forgets a request when dropped: its caller has the answer, or has given up.
+/// A guard that unregisters a request once its caller has the response or stops waiting.
 struct Waiting<'a> {
     link: &'a Link,
     correlation_id: u64,

@@ -1,21 +1,20 @@
-//! How brokers talk to each other.
+//! The network transport between brokers.
 //!
-//! Every broker dials every other and keeps the connection open for all that it sends there: Raft
-//! messages of all groups, shard heartbeats, requests. Only answers and pings come back on it. What
-//! the other broker sends comes on the connection that the other one dials.
+//! Every broker keeps one outgoing connection to every other, which carries all its Raft messages,
+//! shard heartbeats and requests. Only responses and pings flow back on it. The other broker sends
+//! its own traffic on its own outgoing connection.
 //!
 //! ```text
 //! shards ── send ──▶ outbox ── dialer ═══ connection ═══▶ acceptor ──▶ Inbox of the other broker
 //!          (bounded)        ◀── answers, pings ───────
 //! ```
 //!
-//! Nothing here waits for a slow or absent peer. Messages that do not fit into its queue, or find
-//! no connection, are dropped and reported to [`Inbox::unreachable`], and Raft sends them again.
-//! Messages on one connection arrive in order and once. When a connection is lost, some of what was
-//! sent on it may have arrived and some not.
+//! Sending never waits for a slow or unreachable peer. If its queue is full or there is no
+//! connection, messages are dropped and reported to [`Inbox::unreachable`], and Raft resends them.
+//! Messages on one connection arrive in order, without duplicates. When a connection is lost, only
+//! some of the messages sent on it may have arrived.
 //!
-//! [`outbox`], [`handshake`] and [`frame`] decide and do no I/O; [`connection`] moves
-//! bytes.
+//! [`outbox`], [`handshake`] and [`frame`] are pure logic; [`connection`] does the I/O.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -57,26 +56,26 @@ pub use crate::shard::event::GroupMessage;
 /// one broker refuses what another sends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes that may wait for one peer, record data included.
+    /// The maximum number of bytes queued for one peer, including record data.
     pub queue_bytes_max: usize,
     pub frame_bytes_max: usize,
-    /// About this many bytes are written at once. What comes after them, for instance a heartbeat,
-    /// need not wait for more.
+    /// The approximate size of one write, which limits the delay of the next item, such as a
+    /// heartbeat.
     pub batch_bytes: usize,
-    /// Requests that may be under way to one peer, and from one peer.
+    /// The maximum number of in-flight requests to one peer, and from one peer.
     pub requests_in_flight_max: usize,
-    /// Connections that other brokers may have open to this one, those in their handshake included.
+    /// The maximum number of incoming connections, including those still in their handshake.
     pub connections_max: usize,
     /// How long connecting and the handshake may take together.
     pub connect_time_max: Duration,
     /// A side that has sent nothing for this long sends a ping.
     pub ping_interval: Duration,
-    /// A connection is closed when nothing was heard on it, or nothing could be written to it, for
-    /// this long.
+    /// A connection is closed after this long without receiving data, or without being able to
+    /// write.
     pub silence_max: Duration,
-    /// The first wait between attempts to connect; each further wait is twice as long…
+    /// The initial reconnect backoff. It doubles after each failed attempt.
     pub redial_wait_min: Duration,
-    /// …up to this.
+    /// The maximum reconnect backoff.
     pub redial_wait_max: Duration,
 }
 
@@ -97,66 +96,66 @@ impl Default for Limits {
     }
 }
 
-/// Everything that a broker needs to talk to the others.
+/// The configuration of a broker's connections to the other brokers.
 pub struct PeersConfig {
     pub node_id: i32,
     /// The id of this broker's log directory.
     pub directory_id: Uuid,
     /// `None` if the broker has yet to learn it; see [`Peers::set_cluster_id`].
     pub cluster_id: Option<String>,
-    /// Where the others connect to.
+    /// The listener for connections from other brokers.
     pub listener: TcpListener,
-    /// Host and port of the others by id. An entry for this broker itself is ignored.
+    /// The host and port of each peer, by broker id. An entry for this broker is ignored.
     pub peers: BTreeMap<i32, String>,
     pub limits: Limits,
-    /// `None` if brokers trust whoever reaches their port.
+    /// `None` without TLS, in which case any client that reaches the port is trusted.
     pub tls: Option<PeerTls>,
-    /// Hears if the listener or a dialer fails.
+    /// Notified if the listener task or a dialer task fails.
     pub failures: Failures,
 }
 
-/// Takes in what comes from other brokers.
+/// The handler for messages and requests from other brokers, and for connection events.
 ///
-/// Everything is called from tokio's workers and must not block; a connection reads on when the
-/// call returns. For one peer, `raft` and `shard_heartbeat` are called one after the other, in the
-/// order in which the peer sent. So are `connected` and `disconnected`, and each `disconnected`
+/// All methods are called on tokio's workers and must not block: a connection resumes reading only
+/// when the call returns. For one peer, `raft` and `shard_heartbeat` are called sequentially, in
+/// the order of sending. `connected` and `disconnected` are sequential too, and each `disconnected`
 /// follows a `connected`.
 pub trait Inbox: Send + Sync + 'static {
-    /// Messages for groups of this broker, in the order in which they were sent. The broker may not
-    /// have these groups. Nothing but the form of the messages has been checked; record data may
-    /// even be damaged, see [`frame`]. A ping comes as an empty list.
+    /// Receives Raft messages, in the order of sending. This broker may not host their groups. Only
+    /// their structure has been validated, so record data may be corrupt; see [`frame`]. A ping
+    /// arrives as an empty list.
     fn raft(&self, from: i32, messages: Vec<GroupMessage>);
 
-    /// Some messages of these groups for `to` were dropped: its queue was full, there was no
-    /// connection, or the connection was lost before the messages were known to have arrived. Raft
-    /// wants to hear `report_unreachable`. If a snapshot was under way, it also wants to hear
-    /// `report_snapshot` with a failure, since it waits for that without end.
+    /// Reports that messages of these groups for `to` were dropped: its queue was full, there was
+    /// no connection, or the connection was lost while they were in flight. The handler should call
+    /// Raft's `report_unreachable`. If a snapshot was in flight, it must also call
+    /// `report_snapshot` with a failure, or Raft waits for ever.
     fn unreachable(&self, to: i32, groups: Vec<PartitionKey>);
 
-    /// A shard of that broker is alive.
+    /// Receives a heartbeat from a shard of broker `from`.
     fn shard_heartbeat(&self, from: i32, mark: Mark);
 
     /// Answers a request. The future runs as a task of its own. If the connection is lost, it is
     /// dropped at whichever await it has reached.
     fn request(&self, from: i32, payload: Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>>;
 
-    /// The data directory with which the cluster knows a broker; `None` for an unknown broker.
+    /// The data directory id that is registered for a broker; `None` for an unknown broker.
     fn directory_of(&self, broker: i32) -> Option<Uuid>;
 
-    /// Decides about a connection from or to a peer that runs an earlier release.
+    /// Decides whether to allow a connection from or to a peer that runs an earlier release.
     fn check_earlier(&self, peer: i32) -> Verdict;
 
-    /// The peer refuses this broker for good, because of its data directory or its release.
+    /// Called when a peer permanently refuses this broker for its data directory or release.
     fn disowned(&self, by: i32, reason: &str);
 
-    /// There is a connection to the peer: what is sent to it from now on leaves.
+    /// Called when the connection to the peer is established, so that messages can be sent.
     fn connected(&self, peer: i32);
 
-    /// The connection that [`Inbox::connected`] told of is lost.
+    /// Called when the connection reported by [`Inbox::connected`] is lost.
     fn disconnected(&self, peer: i32);
 }
 
-/// Why something could not be sent, or a request has no answer.
+/// An error in sending a request to a peer, or in waiting for its response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     #[error("broker {peer} is not known")]
@@ -180,8 +179,8 @@ pub enum PeerError {
     TooLarge { bytes: usize },
 }
 
-/// Sends to other brokers, and takes in what they send. Clones share the same connections; when the
-/// last clone is dropped, all connections are closed.
+/// A handle to the connections to and from other brokers. Clones share the connections, which are
+/// closed when the last clone is dropped.
 #[derive(Clone)]
 pub struct Peers {
     inner: Arc<Inner>,
@@ -192,8 +191,8 @@ struct Inner {
     local_address: SocketAddr,
     /// The runtime for tasks of new peers, which may be added from threads outside the runtime.
     runtime: Handle,
-    /// Peers that were removed stay here without an address. Their tasks end with all others, and a
-    /// peer that comes back goes on with the task that it had.
+    /// The peers by broker id. A removed peer stays here without an address. Its task runs until
+    /// shutdown, and is reused if the peer is added again.
     peers: RwLock<BTreeMap<i32, Entry>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     stop: watch::Sender<bool>,
@@ -229,13 +228,13 @@ impl Shared {
     }
 }
 
-/// Waits for the stop. It counts as a stop, too, if the sender of that signal is gone.
+/// Waits until the stop signal is set or its sender is dropped.
 async fn stopped(mut stopping: watch::Receiver<bool>) {
     drop(stopping.wait_for(|stop| *stop).await);
 }
 
 impl Peers {
-    /// Begins to listen and to dial. To be called on a tokio runtime.
+    /// Starts accepting connections and dialling the peers. Must be called on a tokio runtime.
     pub fn start(config: PeersConfig, inbox: Arc<dyn Inbox>) -> io::Result<Peers> {
         let (stop, stopping) = watch::channel(false);
         let shared = Arc::new(Shared {
@@ -269,7 +268,7 @@ impl Peers {
         Ok(peers)
     }
 
-    /// Where this broker listens for others.
+    /// The address on which this broker listens for other brokers.
     pub fn local_address(&self) -> SocketAddr {
         self.inner.local_address
     }
@@ -285,7 +284,7 @@ impl Peers {
             Err(_) => {
                 let inbox = Arc::clone(&self.inner.shared.inbox);
                 let groups = messages.iter().map(|message| message.group).collect();
-                // Do not call the inbox from here: it may want to tell the very caller.
+                // Call the inbox from another task, since it may notify the caller of this method.
                 self.inner
                     .runtime
                     .spawn(async move { inbox.unreachable(to, groups) });
@@ -311,7 +310,7 @@ impl Peers {
         self.link(to)?.request(payload, time_max).await
     }
 
-    /// Whether there is a connection to the peer, so that what is sent to it leaves.
+    /// Whether the outgoing connection to the peer is established.
     pub fn is_connected(&self, peer: i32) -> bool {
         self.link(peer).is_ok_and(|link| link.is_connected())
     }
@@ -351,7 +350,7 @@ impl Peers {
         peers.insert(id, Entry { link, address });
     }
 
-    /// Closes the connection to a peer and dials it no more. What the peer sends still arrives.
+    /// Closes the outgoing connection to a peer and stops dialling it. Its messages still arrive.
     pub fn remove_peer(&self, id: i32) {
         let peers = self.inner.peers.read();
         let peers = peers.unwrap_or_else(PoisonError::into_inner);
@@ -362,7 +361,7 @@ impl Peers {
         }
     }
 
-    /// Sets the id of this broker's cluster once it is learned. Counts for new connections.
+    /// Sets this broker's cluster id once it is known. It applies to new connections.
     pub fn set_cluster_id(&self, id: String) {
         let mut cluster_id = self
             .inner
@@ -373,8 +372,8 @@ impl Peers {
         *cluster_id = Some(id);
     }
 
-    /// Closes all connections and waits until their tasks have ended. What is queued is dropped.
-    /// Requests of others that are being answered end at their next await.
+    /// Closes all connections and waits for their tasks to end. Queued messages are dropped.
+    /// Handlers of incoming requests are cancelled at their next await.
     pub async fn stop(&self) {
         self.inner.stop.send_replace(true);
         let tasks = std::mem::take(

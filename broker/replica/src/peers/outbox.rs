@@ -1,4 +1,4 @@
-//! The queue of everything that waits to be sent to one broker. Decides; does no I/O.
+//! The queue of outgoing messages and requests for one broker. It does no I/O.
 //!
 //! First in, first out, across groups and kinds. Sending heartbeats ahead of data would gain
 //! little, as one write is bounded to a few MiB, and the messages of a group would no longer arrive
@@ -14,7 +14,7 @@ use crate::replication::hibernation::Mark;
 use crate::replication::wire;
 use crate::shard::view::PartitionKey;
 
-/// The memory that an item takes beside its bytes.
+/// The memory overhead of a queued item, in addition to its encoded size.
 const ITEM_BYTES: usize = size_of::<Item>() + 64;
 
 #[derive(Debug, PartialEq)]
@@ -35,7 +35,7 @@ impl Item {
     }
 }
 
-/// The most bytes that a message takes in a frame.
+/// An upper bound on the encoded size of a message in a frame.
 pub fn message_bytes(message: &GroupMessage) -> usize {
     frame::GROUP_BYTES + wire::bytes_at_most(&message.message)
 }
@@ -47,18 +47,18 @@ pub enum Refused {
     Full,
 }
 
-/// The bounded queue to one broker. Without a connection it is empty and takes nothing: what Raft
-/// said a while ago is worth less than what it will say once there is a connection.
+/// The bounded send queue for one broker. While disconnected, it is empty and refuses items, since
+/// queued Raft messages would be stale after reconnecting.
 #[derive(Debug)]
 pub struct Outbox {
     bytes_max: usize,
     connected: bool,
     queue: VecDeque<Item>,
-    /// Bytes in the queue, and of what was taken last and may still be on its way to the socket.
+    /// The bytes in the queue, plus those of the last `take`, which may not be written yet.
     bytes: usize,
     taken_bytes: usize,
     taken_groups: Vec<PartitionKey>,
-    /// Groups whose messages were dropped, until this is reported.
+    /// The groups with dropped messages that have not been reported yet.
     dropped: BTreeSet<PartitionKey>,
 }
 
@@ -83,8 +83,8 @@ impl Outbox {
         self.connected = true;
     }
 
-    /// Drops everything, including what was taken last, since nobody knows whether it arrived.
-    /// Returns whether there was a connection.
+    /// Drops all items, including those of the last `take`, whose delivery is unknown. Returns
+    /// whether there was a connection.
     pub fn disconnect(&mut self) -> bool {
         for item in self.queue.drain(..) {
             if let Item::Raft(message) = item {
@@ -107,7 +107,7 @@ impl Outbox {
         }
     }
 
-    /// A message to that group was dropped before it came here.
+    /// Records that a message of `group` was dropped before it reached this queue.
     pub fn note_dropped(&mut self, group: PartitionKey) {
         self.dropped.insert(group);
     }
@@ -128,7 +128,7 @@ impl Outbox {
             return Err(Refused::NotConnected);
         }
         let bytes = item.bytes();
-        // An empty queue takes even an item larger than its bound, or it could never be sent.
+        // An empty queue accepts an item above `bytes_max`, which could otherwise never be sent.
         if self.bytes > 0 && self.bytes.saturating_add(bytes) > self.bytes_max {
             return Err(Refused::Full);
         }
@@ -137,8 +137,8 @@ impl Outbox {
         Ok(())
     }
 
-    /// Takes about `bytes_max` to be written next; what was taken before has been written. Messages
-    /// that follow each other share a frame.
+    /// Returns about `bytes_max` bytes of frames to write next. The frames of the previous call
+    /// count as written. Consecutive Raft messages share a frame.
     pub fn take(&mut self, bytes_max: usize) -> Vec<Frame> {
         self.bytes -= std::mem::take(&mut self.taken_bytes);
         self.taken_groups.clear();
@@ -183,7 +183,7 @@ impl Outbox {
         !self.dropped.is_empty()
     }
 
-    /// The groups whose messages were dropped since this was last asked.
+    /// Returns the groups whose messages were dropped since the last call.
     pub fn take_dropped(&mut self) -> Vec<PartitionKey> {
         std::mem::take(&mut self.dropped).into_iter().collect()
     }

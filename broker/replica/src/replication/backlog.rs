@@ -1,8 +1,9 @@
 //! Keeps Raft from reading old entries on the shard's thread.
 //!
-//! Raft asks its storage for the entries that a follower lacks. It gets them at once only if they
-//! are few and fresh, and so in the page cache. Otherwise it is told to wait, and the entries are
-//! noted as wanted. The shard has them read elsewhere, puts them here, and lets Raft ask again.
+//! Raft requests the entries that a follower lacks from its storage. They are read directly only if
+//! they are few and recent, and so in the page cache. Otherwise the storage reports them as
+//! temporarily unavailable and records the request. The shard has another thread read them, stores
+//! them here, and makes Raft retry.
 
 use raft::eraftpb::Entry as RaftEntry;
 use streamgauge_storage::RaftIndex;
@@ -11,13 +12,14 @@ use streamgauge_storage::log::Log;
 use super::group::MESSAGE_BYTES_MAX;
 
 pub struct Backlog {
-    /// The log's last entry at the last two calls of [`Self::age`]. Later entries are fresh.
+    /// The last log index at each of the last two calls of [`Self::age`]. Later entries count as
+    /// recent.
     ends: [u64; 2],
-    /// The most that is read at once.
+    /// The maximum number of bytes to read directly on the shard's thread.
     pub bytes_max: u64,
-    /// The first entries of the reads that Raft waits for.
+    /// The start indexes of the reads that Raft is waiting for.
     pub wanted: Vec<u64>,
-    /// Finished reads by their first entries; empty if the read failed.
+    /// Completed reads, as start index and entries. The entries are empty if the read failed.
     pub read: Vec<(u64, Vec<RaftEntry>)>,
 }
 
@@ -38,24 +40,27 @@ impl Backlog {
         }
     }
 
-    /// To be called about once a second.
+    /// Records the log's current end, so that older entries stop counting as recent. Call it about
+    /// once a second.
     pub fn age(&mut self, log: &Log) {
         self.ends = [self.ends[1], log.last_index().0];
     }
 
-    /// Decides about entries from `low` on, below `high`.
+    /// Decides how to supply the entries in `low..high`, and requests a read if necessary.
     pub fn supply(&mut self, log: &Log, low: u64, high: u64) -> Supply {
         if let Some(at) = self.read.iter().position(|(first, _)| *first == low) {
             let (_, mut entries) = self.read.swap_remove(at);
             entries.retain(|entry| entry.index < high);
-            // Logs that agree in the term of an entry agree in all entries up to it.
+            // The read is still valid if its last entry has the same term in the log (log
+            // matching).
             let is_in_log = entries.last().is_some_and(|last| {
                 log.term(RaftIndex(last.index))
                     .is_ok_and(|term| term.0 == last.term)
             });
             return match is_in_log {
                 true => Supply::Read(entries),
-                // Only the log's owner can tell damage from a change, and mend an index.
+                // Read again on the shard's thread. Only the log's owner can distinguish corruption
+                // from a changed log, and repair an index.
                 false => Supply::FromLog,
             };
         }

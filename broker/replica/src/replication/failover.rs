@@ -23,8 +23,8 @@ const LAG_TICKS_MAX: u64 = 300;
 /// How long a leader waits for a replica to catch up, after an election or the replica's return.
 const CATCH_UP_TICKS_MAX: u64 = 20;
 
-/// A replica is available again once it lags by at most this many ticks, and commits then wait for
-/// it. Under steady writes, it might otherwise never catch up with the witness.
+/// An unavailable replica becomes available once it lags by at most this many ticks, and commits
+/// then wait for it. Under steady writes, it might otherwise never catch up.
 const NEAR_TICKS_MAX: u64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,8 +32,8 @@ enum Standing {
     /// Commits wait for the replica, which has yet to catch up.
     CatchingUp,
     Steady,
-    /// The leader itself may be cut off, so it needs a message from the witness before it fails
-    /// over.
+    /// The replica is silent or lagging. The leader itself may be the one that is cut off, so it
+    /// fails over only after a message from the witness confirms this.
     Overdue {
         is_confirmed: bool,
     },
@@ -46,10 +46,11 @@ struct Replica {
     raft_id: u64,
     standing: Standing,
     silent_ticks: u64,
-    /// The replica's last entry. The next field counts the ticks in which this has not advanced.
+    /// The replica's last entry. `stalled_ticks` counts the ticks without progress.
     matched: u64,
     stalled_ticks: u64,
-    /// The entry that was the leader's last one `goal_ticks` ago; `None` when a term begins.
+    /// The entry that the replica must reach to be caught up: the leader's last entry `goal_ticks`
+    /// ago. `None` when a term begins.
     goal: Option<u64>,
     goal_ticks: u64,
 }
@@ -63,7 +64,7 @@ pub struct WitnessFailover {
 }
 
 impl WitnessFailover {
-    /// Called when the term or role changes. A new leader remembers only which replicas are silent.
+    /// Resets the state when the term or role changes. Only each replica's silence is kept.
     pub fn begin_term(&mut self) {
         self.asked = 0;
         for replica in &mut self.replicas {
@@ -121,9 +122,9 @@ impl WitnessFailover {
         self.replicas.iter().any(is_overdue)
     }
 
-    /// Advances [`Self::asked`] as far as the rules allow, and returns whether it has moved. `held`
-    /// has the last durable entry of each voter with records, and `term_start` is the leader's
-    /// first entry.
+    /// Advances [`Self::asked`] as far as the failover rules allow, and returns whether it moved.
+    /// `held` yields the id and last durable entry of each voter that holds records. `term_start`
+    /// is the first entry of the leader's term.
     pub fn advance(&mut self, held: impl Iterator<Item = (u64, u64)>, term_start: u64) -> bool {
         let is_first = self.asked == 0 && !self.replicas.is_empty();
         if !is_first && !self.replicas.iter().any(Replica::is_unavailable) {

@@ -4,7 +4,7 @@
 //! It stays while the leader hears from it and it lags by no more than the allowed time. So a
 //! follower that is one batch behind under load does not drop out and come back all the time.
 //!
-//! The leader also notes how far each follower has compacted its log.
+//! The leader also tracks how far each follower has compacted its log.
 
 /// A follower that has been silent for more ticks than this is out of sync.
 const SILENCE_TICKS_MAX: u64 = 20;
@@ -13,7 +13,7 @@ const SILENCE_TICKS_MAX: u64 = 20;
 /// `replica.lag.time.max.ms`, 30 s.
 const LAG_TICKS_MAX: u64 = 300;
 
-/// A follower, as its leader has seen it during the leader's term.
+/// The leader's state for one follower in the current term.
 #[derive(Debug, Clone, Copy)]
 struct Follower {
     raft_id: u64,
@@ -27,7 +27,7 @@ struct Follower {
     compacted_to: i64,
 }
 
-/// The positions that decide whether a follower is in sync.
+/// The log indexes that determine whether a follower is in sync.
 #[derive(Debug, Clone, Copy)]
 pub struct Positions {
     /// The last entry that the follower is known to hold.
@@ -49,7 +49,7 @@ impl Followers {
         self.known.clear();
     }
 
-    /// A message came from that follower.
+    /// Records that a message from the follower arrived at `tick`.
     pub fn heard(&mut self, raft_id: u64, tick: u64) {
         match self.find(raft_id) {
             Some(follower) => follower.heard_at = tick,
@@ -65,7 +65,7 @@ impl Followers {
         }
     }
 
-    /// A follower that has been heard from says up to which offset it has compacted its log.
+    /// Records the offset up to which a known follower has compacted its log.
     pub fn compacted(&mut self, raft_id: u64, up_to: i64) {
         if let Some(follower) = self.find(raft_id) {
             follower.compacted_to = up_to;
@@ -78,18 +78,18 @@ impl Followers {
         follower.map_or(0, |follower| follower.compacted_to)
     }
 
-    /// The connection to that follower is lost: it is out of sync until it is heard from again.
+    /// Forgets a follower whose connection is lost. It is out of sync until its next message.
     pub fn lost(&mut self, raft_id: u64) {
         self.known.retain(|follower| follower.raft_id != raft_id);
     }
 
-    /// The members of the group have changed. Forgets the followers that are gone: one that comes
-    /// back later has to catch up first.
+    /// Forgets the followers that are no longer members, so that one that is added again has to
+    /// catch up first.
     pub fn keep_only(&mut self, is_member: impl Fn(u64) -> bool) {
         self.known.retain(|follower| is_member(follower.raft_id));
     }
 
-    /// Records how far a follower has come; called once a tick.
+    /// Updates a follower's progress and whether it is in sync. Called once a tick.
     pub fn observe(&mut self, raft_id: u64, positions: Positions, tick: u64) {
         let in_sync = self.is_in_sync(raft_id, positions, tick);
         let Some(follower) = self.find(raft_id) else {
@@ -117,7 +117,7 @@ impl Followers {
         })
     }
 
-    /// Whether the follower has said anything lately.
+    /// Whether a message from the follower arrived within the last `SILENCE_TICKS_MAX` ticks.
     pub fn is_heard(&self, raft_id: u64, tick: u64) -> bool {
         self.ages(raft_id, tick)
             .is_some_and(|(silent, _)| silent <= SILENCE_TICKS_MAX)

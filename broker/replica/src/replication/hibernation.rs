@@ -1,12 +1,11 @@
-//! Groups that hibernate: a group in which nothing happens sends no messages and runs no clock.
+//! Hibernation: an idle Raft group sends no messages and does not tick.
 //!
-//! A leader offers hibernation with its next heartbeats once its followers hold everything that it
-//! holds, and know that it is committed. A follower that agrees says so in its answer and stops its
-//! clock. Once all have agreed, the leader stops its own. From then on each side relies on the
-//! shard of the other. Shards that have met send each other a *shard heartbeat* a few times a
-//! second, however many groups they have; it vouches for all groups that hibernate on the shard's
-//! epoch. A replica wakes in each of the following cases, and is then where it would be if its
-//! clock had never stopped:
+//! A leader offers hibernation in its heartbeats once its followers hold its whole log and know
+//! that it is committed. A follower agrees in its response and stops its clock. Once all have
+//! agreed, the leader stops its own. From then on, each side relies on the other's shard for
+//! liveness. Such shards exchange a *shard heartbeat* a few times a second, however many groups
+//! they share. It covers all groups that hibernate on the shard's epoch. A replica wakes in each of
+//! these cases, in the state that it would have if its clock had never stopped:
 //!
 //! - It has something to do, or any message of its group comes.
 //! - The connection to a broker that it relies on is lost.
@@ -17,10 +16,9 @@
 //!   when one of its replicas ends without a word to its group, because the disk failed or the
 //!   replica was removed.
 //!
-//! Raft's safety does not rest on clocks, so a replica that sleeps too long can only cost time. It
-//! does not even cost time: as long as an epoch is vouched for, each group that hibernates on it
-//! has a live replica there, which either hibernates too or keeps its clock running and talks to
-//! all members.
+//! Raft's safety does not depend on clocks, so waking late could only cause a delay. Nor does that
+//! happen: while a shard sends heartbeats for an epoch, each group that hibernates on it has a live
+//! replica there, which either hibernates too or ticks and communicates with all members.
 //!
 //! The offer and the answers are Raft's heartbeats and their responses. Their context field, which
 //! Raft would use for read requests that we do not make, carries the [`Mark`].
@@ -33,8 +31,7 @@ use raft::eraftpb::{Message, MessageType};
 /// Ticks between two shard heartbeats.
 pub const SHARD_HEARTBEAT_TICKS: u64 = 3;
 
-/// Ticks without a shard heartbeat after which nobody relies on a shard any more: Raft's election
-/// timeout.
+/// A shard without a heartbeat for this many ticks is presumed dead: Raft's election timeout.
 pub const SILENCE_TICKS_MAX: u64 = super::group::ELECTION_TICKS as u64;
 
 /// At most this many shards of other brokers are watched. By default a broker has one for each core
@@ -43,8 +40,8 @@ const SHARDS_MAX: usize = 16 * 1024;
 
 const MARK_BYTES: usize = 4 + 8;
 
-/// Names a shard in one of its epochs. The shard vouches for the groups that hibernate on this
-/// mark.
+/// Identifies a shard and one of its epochs. The shard's heartbeats cover the groups that hibernate
+/// on this mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
     /// The shard's number on its broker.
@@ -83,26 +80,26 @@ pub struct Reliance {
     pub mark: Mark,
 }
 
-/// The last sign of life of another broker's shard.
+/// The epoch and tick of the last heartbeat from another broker's shard.
 #[derive(Debug, Clone, Copy)]
 struct Heard {
     epoch: u64,
     at: u64,
 }
 
-/// A shard's watch over the shards that its hibernating groups rely on.
+/// Tracks the liveness of the remote shards that this shard's hibernating groups rely on.
 #[derive(Debug)]
 pub struct Watch {
     own: Mark,
     tick: u64,
-    /// By Raft id of the broker and number of the shard.
+    /// The last heartbeat of each remote shard, keyed by its broker's Raft id and its number.
     heard: HashMap<(u64, u32), Heard>,
-    /// The brokers that rely on this shard, or did.
+    /// The Raft ids of the brokers that rely or have relied on this shard, and get its heartbeats.
     partners: BTreeSet<u64>,
 }
 
 impl Watch {
-    /// `epoch` must be a different one after each start of the broker.
+    /// Creates the watch of a shard. `epoch` must differ after each start of the broker.
     pub fn new(shard: u32, epoch: u64) -> Self {
         Self {
             own: Mark { shard, epoch },
@@ -112,13 +109,13 @@ impl Watch {
         }
     }
 
-    /// The mark with which this shard vouches for its own groups.
+    /// This shard's current mark.
     pub fn own(&self) -> Mark {
         self.own
     }
 
-    /// Changes the epoch, because a replica here has ended and cannot tell its group. Replicas
-    /// elsewhere that rely on this shard wake up then.
+    /// Increments the epoch, which wakes the remote replicas that rely on this shard. Called when a
+    /// local replica has stopped and cannot notify its group.
     pub fn disavow(&mut self) {
         self.own.epoch = self.own.epoch.wrapping_add(1);
     }
@@ -142,8 +139,8 @@ impl Watch {
         }
     }
 
-    /// Takes a shard heartbeat. Returns whether its epoch differs from the last one, so that
-    /// replicas that rely on the old epoch have to be woken.
+    /// Records a shard heartbeat. Returns whether its epoch has changed, in which case the replicas
+    /// that rely on the old epoch must be woken.
     pub fn shard_heartbeat(&mut self, raft_id: u64, mark: Mark) -> bool {
         let (tick, is_full) = (self.tick, self.heard.len() >= SHARDS_MAX);
         let heard = Heard {
@@ -161,8 +158,8 @@ impl Watch {
         }
     }
 
-    /// Called when a group begins to hibernate. Returns whether the shards that it relies on still
-    /// vouch for it, as far as known.
+    /// Starts watching the shards that a newly hibernating group relies on. Returns false if one of
+    /// them has changed its epoch, or if too many shards are watched.
     pub fn rely(&mut self, on: &[Reliance]) -> bool {
         let is_sound = on.iter().all(|reliance| {
             let key = (reliance.raft_id, reliance.mark.shard);
@@ -178,7 +175,7 @@ impl Watch {
                     epoch: reliance.mark.epoch,
                     at: self.tick,
                 };
-                // The agreement to hibernate is as good a sign of life as a shard heartbeat.
+                // The agreement to hibernate counts as the shard's first heartbeat.
                 self.heard
                     .entry((reliance.raft_id, reliance.mark.shard))
                     .or_insert(heard);
@@ -195,12 +192,12 @@ impl Watch {
             .map_or(SILENCE_TICKS_MAX, |heard| self.tick - heard.at)
     }
 
-    /// Nobody relies on that shard any more.
+    /// Stops watching a shard that no replica relies on any more.
     pub fn forget(&mut self, shard: (u64, u32)) {
         self.heard.remove(&shard);
     }
 
-    /// The connection to that broker is lost.
+    /// Forgets all shards of a broker whose connection is lost.
     pub fn lost(&mut self, raft_id: u64) {
         self.heard.retain(|(broker, _), _| *broker != raft_id);
     }

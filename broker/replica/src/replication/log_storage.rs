@@ -1,17 +1,18 @@
-//! A partition's log, as Raft sees it.
+//! Raft's storage interface, implemented over a partition's log.
 //!
-//! Crate `raft` expects everything but entries to be answered from memory and without failing; the
-//! log keeps its indexes and epochs there. Where Raft only looks at committed entries to pass them
-//! on, it gets stubs: index, term and kind, but no record bytes. The batch is in its file already,
-//! and consumers read it from there. Entries for followers are read in full.
+//! Crate `raft` expects all queries except those for entries to be served from memory and never to
+//! fail, so the log keeps its indexes and epochs in memory. For committed entries to apply, Raft
+//! gets stubs: index, term and kind, but no record bytes. The batch is already in its file, where
+//! consumers read it. Entries for followers are read in full.
 //!
-//! For each entry that compaction has removed, a follower gets one that says up to which offset
-//! everything is gone. It writes neighbours of the same term as one gap, from its own next offset
-//! on. A follower that had some of the removed entries already thus ends at the same offset.
+//! For each entry that compaction has removed, a follower gets a placeholder with the offset up to
+//! which records are gone. It writes consecutive placeholders of one term as one gap, starting at
+//! its own next offset. A follower that already had some of the removed entries thus ends at the
+//! same offset.
 //!
-//! A follower may also get only the first entries of a gap, and the rest of them from another
-//! leader, which has not compacted them. Their offsets are gone already, so they become gaps, too:
-//! whatever the first leader has removed, something later in the log replaces it.
+//! A follower may also get the first entries of a gap from one leader, and the rest from another
+//! that has not compacted them. The gap already covers their offsets, so they become gaps too. This
+//! is safe, since later entries supersede whatever the first leader removed.
 
 use std::cell::RefCell;
 
@@ -30,8 +31,8 @@ use super::membership::Membership;
 /// The kinds of internal frames in the log. The byte is stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InternalKind {
-    /// Changes nothing. With an empty one, a leader opens its term. With a payload, it says that
-    /// all later append times are at or after that time; see [`logged_time`].
+    /// A no-op. A leader starts its term with an empty one. A payload is a lower bound for all
+    /// later append times; see [`logged_time`].
     NoOp = 0,
     /// A membership change, in Raft's own encoding.
     ConfChange = 1,
@@ -39,10 +40,10 @@ pub enum InternalKind {
     LogStart = 2,
     /// The group has reached the assignment whose epoch is the payload.
     Settled = 3,
-    /// Compaction has removed the entry, and all records below the offset in the payload that its
-    /// log does not have. In the log, such entries are gaps.
+    /// A placeholder for an entry that compaction has removed. The payload is the offset below
+    /// which missing records were removed too. The log stores such entries as gaps.
     Removed = GAP_KIND as isize,
-    /// The payload says what the partition has in the remote store.
+    /// The payload describes the partition's data in the remote store.
     Remote = 5,
 }
 
@@ -65,11 +66,11 @@ pub struct LogStorage {
     pub log: Log,
     pub hard_state: HardState,
     pub membership: Membership,
-    /// The error with which a read for a follower failed. Raft can only be told to wait; the group
-    /// finds the error here.
+    /// The error of a failed read for a follower. Raft only learns that the entries are temporarily
+    /// unavailable, and the group picks up the error here.
     pub unread: RefCell<Option<StorageError>>,
-    /// The error with which a read of committed entries failed. Raft would panic at it, so it gets
-    /// empty entries instead. The group finds the error here before it applies or sends anything.
+    /// The error of a failed read of committed entries. Raft would panic on it, so it gets empty
+    /// entries instead. The group checks this field before it applies or sends anything.
     pub unapplied: RefCell<Option<StorageError>>,
     pub backlog: RefCell<Backlog>,
 }
@@ -87,8 +88,8 @@ impl LogStorage {
     }
 }
 
-/// What compaction may remove of the entries that never had records. A replica that catches up
-/// learns from the log who the members are, and where the log starts.
+/// Decides whether compaction may remove an internal entry. Membership and log start changes are
+/// kept, because a replica that catches up learns them from the log.
 pub fn fate_of_internal(kind: u8, payload: &[u8]) -> InternalFate {
     match InternalKind::from_byte(kind) {
         Some(InternalKind::NoOp) if payload.is_empty() => InternalFate::Goes,
@@ -102,7 +103,7 @@ pub fn fate_of_internal(kind: u8, payload: &[u8]) -> InternalFate {
     }
 }
 
-/// A Raft entry that should hold a record batch does not, or not one for its place in the log.
+/// A Raft entry that should hold a record batch has none, or has one with the wrong offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("raft entry {0} does not hold the batch that follows")]
 pub struct NotABatch(pub u64);
@@ -147,8 +148,8 @@ pub fn to_log_entries(entries: &[RaftEntry], next_offset: i64) -> Result<Vec<Ent
     Ok(frames)
 }
 
-/// The offset below which everything is gone, if the entry says so, or if it is a batch whose
-/// offsets are gone in a log that ends at `next_offset`.
+/// The end offset of the gap that replaces this entry, if it is a `Removed` placeholder or a batch
+/// that lies wholly below `next_offset`, the end of the log. Otherwise `None`.
 fn removed_to(entry: &RaftEntry, next_offset: i64) -> Option<i64> {
     if internal_kind(entry) == Some(InternalKind::Removed) {
         return entry.data.first_chunk().copied().map(i64::from_be_bytes);
@@ -168,7 +169,7 @@ pub fn first_offset(entry: &RaftEntry) -> Option<i64> {
     prefix.first_chunk().copied().map(i64::from_be_bytes)
 }
 
-/// Removed entries that follow each other.
+/// A run of consecutive entries that compaction has removed.
 struct Gap {
     first: u64,
     term: u64,
@@ -238,9 +239,9 @@ pub fn internal_kind(entry: &RaftEntry) -> Option<InternalKind> {
     }
 }
 
-/// The time in an entry of [`RaftGroup::propose_append_time`]. It is a no-op with a payload and not
-/// a kind of its own, because earlier versions take the replica out of service at a kind that they
-/// do not know.
+/// The time logged by [`RaftGroup::propose_append_time`], if `batch` is such an entry. The entry is
+/// a no-op with a payload rather than a new kind, because earlier versions take a replica offline
+/// when they meet an unknown kind.
 ///
 /// [`RaftGroup::propose_append_time`]: super::group::RaftGroup::propose_append_time
 pub fn logged_time(batch: &StampedBatch) -> Option<i64> {
@@ -262,7 +263,7 @@ fn stub_to_raft(stub: EntryStub) -> RaftEntry {
     entry
 }
 
-/// Entries for a follower. The entries of one gap share their data.
+/// Converts log entries to Raft entries for a follower. The entries of one gap share their data.
 pub(super) fn log_entries_to_raft(logged: Vec<Entry>) -> Vec<RaftEntry> {
     let mut entries: Vec<RaftEntry> = Vec::with_capacity(logged.len());
     let mut gap: Option<StampedBatch> = None;
@@ -380,8 +381,8 @@ impl Storage for LogStorage {
         match self.log.entries(low, high, bytes_max) {
             Ok(entries) => Ok(log_entries_to_raft(entries)),
             Err(error) => {
-                // On any other error Raft would have the follower begin anew, which does not mend
-                // this log.
+                // Report the entries as temporarily unavailable. On any other error, Raft would
+                // send the follower a snapshot, which does not repair this log.
                 self.unread.replace(Some(error));
                 Err(raft::Error::Store(
                     RaftStorageError::LogTemporarilyUnavailable,

@@ -1,13 +1,13 @@
-//! How a group's membership moves to what its assignment asks for, one step after the other.
+//! Moves a group's membership to its assignment, one step at a time.
 //!
-//! Brokers are added as learners, which have no vote. Once they have caught up, one change makes
-//! them voters and takes the vote from those that leave. This is joint consensus (Raft's
-//! dissertation §4.3), so at no moment are there two majorities that do not overlap. Each step is
-//! decided from what is applied, so any leader can take the next one.
+//! Brokers are added as learners, which have no vote. Once they have caught up, one change promotes
+//! them and removes the outgoing voters. This is joint consensus (Raft's dissertation §4.3), so
+//! there are never two disjoint majorities. Each step is derived from the applied state, so any
+//! leader can take the next one.
 //!
-//! Assignments are numbered. When a group has reached one, it says so in its own log. A leader that
-//! has not heard of a newer assignment yet finds there that its own is over, and does not bring
-//! back replicas that may be deleted by then.
+//! Each assignment has an epoch, which the group logs on reaching it. A leader that has not
+//! received a newer assignment yet can thus detect that its own is obsolete, and does not add back
+//! replicas that may have been deleted.
 
 use protobuf::Message as _;
 use raft::eraftpb::{
@@ -24,13 +24,13 @@ pub struct Membership {
     pub index: u64,
     /// The epoch of the last target that was reached.
     pub settled: u64,
-    /// The epoch of a target that left this replica out, before it was added again; 0 if there was
+    /// The epoch of the target that removed this replica before it was added again; 0 if there was
     /// none.
     pub joins_after: u64,
 }
 
 impl Membership {
-    /// The membership with which a group is founded.
+    /// The initial membership of a new group.
     pub fn of_initial_voters(voters: Vec<u64>) -> Self {
         let conf = ConfState {
             voters,
@@ -54,7 +54,7 @@ impl Membership {
         !self.is_joining() && self.conf.voters == [raft_id] && self.conf.voters_outgoing.is_empty()
     }
 
-    /// Whether anybody else takes part.
+    /// Whether the group has any voter or learner other than `raft_id`.
     pub fn has_others(&self, raft_id: u64) -> bool {
         let conf = &self.conf;
         let lists = [&conf.voters, &conf.learners, &conf.voters_outgoing];
@@ -62,11 +62,10 @@ impl Membership {
     }
 }
 
-/// The members that a group is to have; Raft ids.
+/// The target membership of a group, as Raft ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Target {
-    /// The target with the higher epoch counts. Epoch 0 stands for the members that the group was
-    /// founded with.
+    /// A target with a higher epoch replaces this one. Epoch 0 is the group's initial membership.
     pub epoch: u64,
     pub voters: Vec<u64>,
     /// Members that follow the log without a vote.
@@ -78,14 +77,14 @@ pub struct Target {
 pub enum Step {
     /// Log this change.
     Change(ConfChangeV2),
-    /// Hand the leadership to that voter, because this replica will not stay.
+    /// Transfer the leadership to that voter, because this replica will not remain a voter.
     HandOver(u64),
     /// Log that the target is reached.
     Settle,
 }
 
-/// The next step of the leader `own_id`, whose membership is `conf`, towards the target; `None` if
-/// there is none, or none yet. `settled` is the last target that was reached.
+/// The next step that the leader `own_id` takes from `conf` towards `target`; `None` if it is done
+/// or must wait. `settled` is the epoch of the last target that was reached.
 pub fn next_step(
     own_id: u64,
     conf: &ConfState,
@@ -96,7 +95,8 @@ pub fn next_step(
     let caught_up = |id: u64| id == own_id || is_caught_up(id);
     let may_lead = |id: u64| !is_witness(id) && caught_up(id);
     if !voters(conf).contains(&own_id) {
-        // This replica came to lead before it knew that it has lost its vote by a committed change.
+        // Transfer the leadership: this replica was elected before it applied the committed change
+        // that removed its vote.
         let successor = conf.voters.iter().find(|id| may_lead(**id));
         return successor.map(|id| Step::HandOver(*id));
     }
@@ -124,11 +124,12 @@ pub fn next_step(
     if added.is_empty() && removed.is_empty() {
         return Some(Step::Settle);
     }
-    // A witness is no substitute for a good copy that is about to be removed.
+    // If the change removes a caught-up replica, a witness does not count towards the majority.
     let loses_copy = removed.iter().any(|id| may_lead(*id));
     let is_ready = |id: u64| may_lead(id) || (caught_up(id) && !loses_copy);
     let ready = target.voters.iter().filter(|id| is_ready(**id)).count();
-    // A witness that is down does not hold up a move, since whoever waits for it sees no witness.
+    // Do not wait for a new witness that is down: users cannot see witnesses, so they could not see
+    // why the reassignment stalls.
     if !added.iter().all(|id| is_witness(*id) || caught_up(*id)) || ready <= target.voters.len() / 2
     {
         return None;
@@ -155,8 +156,8 @@ fn difference(of: &[u64], without: &[u64]) -> Vec<u64> {
     rest.copied().collect()
 }
 
-/// A single change is applied at once. Several changes make a joint membership, which the group
-/// leaves by a further step.
+/// Builds a step from membership changes. A single change applies at once. Several changes enter a
+/// joint membership, which the group leaves in a further step.
 fn change(singles: &[(ConfChangeType, u64)]) -> Step {
     let mut change = ConfChangeV2::default();
     if singles.len() > 1 {
@@ -171,7 +172,7 @@ fn change(singles: &[(ConfChangeType, u64)]) -> Step {
     Step::Change(change)
 }
 
-/// At least this many replicas hold every committed entry: a majority, less its witness.
+/// The minimum number of replicas that hold each committed entry: a majority, less its witness.
 pub fn majority(conf: &ConfState) -> usize {
     let of = |voters: &[u64]| match voters.len() {
         0 => 0,
@@ -180,14 +181,14 @@ pub fn majority(conf: &ConfState) -> usize {
     of(&conf.voters).max(of(&conf.voters_outgoing))
 }
 
-/// Everybody who votes, in the old membership or the new one.
+/// The voters of both the old and the new side of a possibly joint membership.
 pub fn voters(conf: &ConfState) -> Vec<u64> {
     let mut all = conf.voters.clone();
     all.extend(difference(&conf.voters_outgoing, &conf.voters));
     all
 }
 
-/// A change in Raft's own encoding; empty for the one that leaves a joint membership.
+/// Encodes a change in Raft's format. The change that leaves a joint membership is empty.
 pub fn encode(change: &ConfChangeV2) -> Result<Vec<u8>, protobuf::ProtobufError> {
     change.write_to_bytes()
 }

@@ -1,8 +1,8 @@
 //! A partition as a Raft group over its log.
 //!
-//! [`group::RaftGroup`] drives crate `raft` without doing I/O of its own beyond page-cache writes
-//! through the log; [`log_storage::LogStorage`] shows the log to it. Nothing here knows of Kafka's
-//! requests, of threads or of clocks.
+//! [`group::RaftGroup`] drives crate `raft`, and its only I/O is writing the log to the page cache.
+//! [`log_storage::LogStorage`] adapts the log to Raft's storage interface. This module is
+//! independent of Kafka's requests, of threads and of clocks.
 
 pub mod backlog;
 mod failover;
@@ -17,10 +17,10 @@ pub mod throttle;
 pub mod wire;
 pub mod witness;
 
-/// This bit tells the Raft id of a witness from that of a replica on the same broker.
+/// This bit distinguishes the Raft id of a witness from that of a replica on the same broker.
 const WITNESS_BIT: u64 = 1 << 32;
 
-/// The Raft id of a broker. Raft reserves 0, which is a legal broker id.
+/// The Raft id of a broker: its id plus 1, since Raft reserves 0, which is a legal broker id.
 pub fn raft_id(broker_id: i32) -> u64 {
     u64::try_from(broker_id).unwrap_or(0) + 1
 }

@@ -31,12 +31,12 @@ const FIXED_BYTES: usize = 1 + 5 * 8;
 pub struct RaftSnapshot {
     pub start: LogStart,
     pub log_start_offset: i64,
-    /// The last membership change that the snapshot's membership includes.
+    /// The Raft index of the last change that the snapshot's membership includes.
     pub conf_index: u64,
     /// The epoch of the last assignment that the group has reached.
     pub settled: u64,
     pub producers: ProducerState,
-    /// The leader's newest state of the remote store, which may be later than the start.
+    /// The leader's latest state of the remote store, which may be newer than `start`.
     pub remote: Option<RemoteLog>,
 }
 

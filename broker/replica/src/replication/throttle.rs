@@ -2,15 +2,15 @@
 //! what a broker sends to such replicas, `follower.replication.throttled.rate` what it receives for
 //! its own.
 //!
-//! Only replicas that the topic's lists name and that are not in sync are throttled. Followers do
-//! not fetch here: leaders push entries to them, so the sender keeps both bounds. The brokers that
-//! lead such replicas of a follower get equal shares of the follower's rate. Heartbeats, votes and
-//! the commit index are never held back.
+//! A replica is throttled only if the topic's throttled replica lists include it and it is not in
+//! sync. Unlike in Kafka, leaders push entries to followers, so the sender enforces both rates. A
+//! follower's rate is split equally among the brokers that lead its throttled replicas. Heartbeats,
+//! votes and the commit index are never throttled.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Which bounds a replica is under: the leader's, the follower's, or both.
+/// Which throttles apply to a replica: the leader's rate, the follower's rate, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sides {
     pub leader: bool,
@@ -25,11 +25,11 @@ impl Sides {
 
 const MILLI: i128 = 1_000;
 
-/// A bucket of bytes that may go into debt: a message is sent whole as soon as anything is left.
+/// A token bucket of bytes. It may go negative: a whole message is sent if any tokens are left.
 #[derive(Debug)]
 struct Bucket {
     rate: i64,
-    /// In thousandths of a byte; at most the rate of one second.
+    /// The available tokens in thousandths of a byte, capped at one second's worth.
     level: i128,
     filled_ms: i64,
 }
@@ -60,7 +60,7 @@ impl Bucket {
     }
 }
 
-/// The bounds that a broker's settings give, in bytes a second. An absent rate is no bound.
+/// The throttle rates from a broker's settings, in bytes per second. An absent rate is unlimited.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rates {
     pub leader: Option<i64>,
@@ -74,7 +74,7 @@ struct Buckets {
     followers: BTreeMap<i32, Bucket>,
 }
 
-/// The rest of a broker's quotas, shared by all of its shards.
+/// The token buckets of a broker's replication throttles, shared by all of its shards.
 #[derive(Debug, Default)]
 pub struct ReplicationQuotas(Mutex<Buckets>);
 
@@ -83,7 +83,7 @@ impl ReplicationQuotas {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the rates anew, because settings or leaders have changed.
+    /// Updates the rates after a change of settings or leaders.
     pub fn set_rates(&self, rates: &Rates, now_ms: i64) {
         let mut buckets = self.buckets();
         set_rate(&mut buckets.leader, rates.leader, now_ms);
@@ -101,7 +101,7 @@ impl ReplicationQuotas {
         }
     }
 
-    /// Whether anything may be sent to such a replica on that broker.
+    /// Whether the quotas in `sides` currently allow sending to a replica on `broker`.
     pub fn is_open(&self, broker: i32, sides: Sides, now_ms: i64) -> bool {
         self.buckets()
             .of(broker, sides)

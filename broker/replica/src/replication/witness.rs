@@ -1,13 +1,12 @@
 //! The third voter of a partition with two replicas. A witness holds no records and never leads.
 //!
-//! Two Raft logs that end in the same term and index are the same. So a witness keeps only the end
-//! of the log that it has acknowledged, and is in all else a follower that never stands for
-//! election. [`super::failover`] decides when the leader asks for an acknowledgement. The leader
-//! then names an entry of its own term in `index` and `log_term` of a heartbeat, which Raft leaves
-//! empty.
+//! Two Raft logs that end with the same term and index are identical. So a witness stores only the
+//! last entry that it has acknowledged, and otherwise acts as a follower that never campaigns.
+//! [`super::failover`] decides when the leader requests an acknowledgement. The leader then puts an
+//! entry of its own term in a heartbeat's `index` and `log_term`, which Raft leaves empty.
 //!
-//! A witness forgets nothing while its topic exists, even if the group goes on without it. So it
-//! need not know whether it is a member: those who count its answers know that.
+//! A witness keeps its state as long as its topic exists, even after it is removed from the group.
+//! So it need not track whether it is a member: the replicas that count its responses do that.
 
 use raft::INVALID_ID;
 use raft::eraftpb::{Message, MessageType};
@@ -16,10 +15,10 @@ use streamgauge_storage::{RaftIndex, Term};
 
 use super::group::ELECTION_TICKS;
 
-/// The context of a vote request with which a leader hands over, in crate `raft`.
+/// The context that crate `raft` puts in the vote requests of a leadership transfer.
 const HANDOVER: &[u8] = b"CampaignTransfer";
 
-/// The state of a witness that must be durable before an answer leaves.
+/// The state of a witness that must be durable before it sends a response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Testimony {
     pub term: u64,
@@ -29,8 +28,8 @@ pub struct Testimony {
 }
 
 impl Testimony {
-    /// The key among the shard's hard states. The partition's number is inverted, because a broker
-    /// may hold both a replica and the witness while the partition moves.
+    /// The key of this state among the shard's hard states. The partition number is inverted,
+    /// because a broker may host both a replica and the witness during a reassignment.
     pub fn key(group: GroupKey) -> GroupKey {
         GroupKey {
             partition: !group.partition,
@@ -38,7 +37,8 @@ impl Testimony {
         }
     }
 
-    /// The last entry takes the places of two numbers that only replicas need.
+    /// Converts to a `SavedState`. The last entry's term and index are stored in `conf_index` and
+    /// `commit`, which only replicas need.
     pub fn to_saved(self) -> SavedState {
         SavedState {
             term: self.term,
@@ -73,7 +73,7 @@ impl Witness {
         }
     }
 
-    /// Takes a message from a replica, and returns the answer.
+    /// Processes a message from a replica, and returns the response, if any.
     pub fn step(&mut self, message: &Message, tick: u64) -> Option<Message> {
         match message.get_msg_type() {
             MessageType::MsgHeartbeat => Some(self.follow(message, tick)),
@@ -84,14 +84,15 @@ impl Witness {
         }
     }
 
-    /// The connection to that replica is lost. If it leads, the other one may be elected at once.
+    /// Handles a lost connection to a replica. If it was the leader, the other may be elected at
+    /// once.
     pub fn lost(&mut self, raft_id: u64) {
         self.leader.take_if(|(leader, _)| *leader == raft_id);
     }
 
     fn follow(&mut self, heartbeat: &Message, tick: u64) -> Message {
         if heartbeat.term < self.testimony.term {
-            // The later term in the answer makes the sender step down.
+            // The higher term in the response makes the stale leader step down.
             return self.answer(heartbeat, MessageType::MsgHeartbeatResponse);
         }
         self.take_term(heartbeat.term);
@@ -99,7 +100,7 @@ impl Witness {
         if heartbeat.log_term != heartbeat.term {
             return self.answer(heartbeat, MessageType::MsgHeartbeatResponse);
         }
-        // Messages may overtake each other.
+        // Take the maximum, since heartbeats may arrive out of order.
         self.testimony.last = self.testimony.last.max(entry_in(heartbeat));
         Message {
             index: heartbeat.index,
@@ -107,7 +108,8 @@ impl Witness {
         }
     }
 
-    /// A replica that was removed, or that does not reach the leader, must not depose it.
+    /// Whether to ignore a vote request because the leader was heard from recently. This keeps a
+    /// removed or disconnected replica from deposing the leader.
     fn stands_by_leader(&self, request: &Message, tick: u64) -> bool {
         self.leader.is_some_and(|(leader, heard_at)| {
             leader != request.from

@@ -1,5 +1,5 @@
-//! Tells each shard what the others do: which of them send a backlog to the same broker, and
-//! whether producers write to any of them.
+//! Shares catch-up state between a broker's shards: which of them are sending a backlog to each
+//! other broker, and which of them have producers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,19 +16,19 @@ struct Reports {
     rate_min: u64,
 }
 
-/// A shard's part in the backlog for one broker.
+/// A shard's share of the catch-up traffic to one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Share {
-    /// The shards that are sending; at least 1.
+    /// The number of shards that are sending a backlog to that broker; at least 1.
     pub senders: u64,
-    /// Bytes a second.
+    /// This shard's share of the minimum catch-up rate, in bytes per second.
     pub rate_min: u64,
-    /// Whether producers write to this broker.
+    /// Whether any local shard has producers, to which catch-up traffic must yield.
     pub must_give_way: bool,
 }
 
 impl Backlogs {
-    /// Sets the bytes a second that a broker is to get at least, from all shards together.
+    /// Sets the minimum catch-up rate to one broker, in bytes per second over all shards.
     pub fn set_rate_min(&self, rate: u64) {
         self.reports().rate_min = rate;
     }
@@ -37,7 +37,7 @@ impl Backlogs {
         include(&mut self.reports().with_producers, shard, has_producers);
     }
 
-    /// Notes whether a shard has a backlog for that member.
+    /// Records whether `shard` has a backlog for `member`, and returns the shard's share.
     pub fn share(&self, member: u64, shard: u32, has_backlog: bool) -> Share {
         let mut reports = self.reports();
         let shards = reports.senders.entry(member).or_default();

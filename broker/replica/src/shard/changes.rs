@@ -1,6 +1,6 @@
 //! The partitions whose leadership or replicas have changed.
 //!
-//! Shards note a change when they make it, so that nobody has to search all partitions for it.
+//! Shards record each change as they make it, so that no task has to scan all partitions.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -13,17 +13,19 @@ use super::view::PartitionKey;
 /// Partitions on this broker whose leader, in-sync replicas or own replica has changed.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// The changes since the last [`Self::take`]. A set, since nobody may come to take them.
+    /// The changes since the last [`Self::take`]. As a set, it stays bounded if that is never
+    /// called.
     partitions: Mutex<BTreeSet<PartitionKey>>,
     noted: watch::Sender<()>,
-    /// How often a partition that is led here has lost a replica in sync…
+    /// How often the in-sync replicas of a partition that is led here have shrunk.
     pub in_sync_shrinks: Counter,
-    /// …and how often it has got one.
+    /// How often the in-sync replicas of a partition that is led here have expanded.
     pub in_sync_expands: Counter,
 }
 
 impl Changes {
-    /// Call this after the change itself, so that whoever is woken sees it.
+    /// Records changed partitions and wakes the subscribers. Call it after making the change, so
+    /// that they observe it.
     pub fn note(&self, partitions: impl IntoIterator<Item = PartitionKey>) {
         let mut changed = self
             .partitions
@@ -43,7 +45,7 @@ impl Changes {
         std::mem::take(&mut changed)
     }
 
-    /// Wakes the caller at each change. Any number of tasks may subscribe.
+    /// Returns a receiver that is notified of each change. Any number of tasks may subscribe.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.noted.subscribe()
     }

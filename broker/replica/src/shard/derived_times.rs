@@ -1,8 +1,8 @@
-//! How far the results of an aggregation are complete. Aggregations that read these results go by
-//! it, instead of guessing from the records how late others may come.
+//! Tracks the time up to which an aggregation's results are complete. Downstream aggregations use
+//! it instead of estimating lateness from the records.
 //!
-//! The broker that runs an aggregation keeps this beside its replica of the internal topic's first
-//! partition, which it leads. So others find it wherever the aggregation runs.
+//! The broker that runs an aggregation stores these times with its replica of the internal topic's
+//! first partition, which it leads. Other brokers thus find them by asking that partition's leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,26 +11,27 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-/// States of a derived partition: every result at or after `end_offset` has a later timestamp than
-/// `time_ms`.
+/// The progress of a derived partition: every result at or after `end_offset` has a later timestamp
+/// than `time_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DerivedTime {
     pub end_offset: i64,
     pub time_ms: i64,
-    /// The watermark of the aggregation. All windows that are over at this time have results below
-    /// `end_offset`, which may be revised until `time_ms` is there.
+    /// The aggregation's watermark. All windows that have ended by this time have results below
+    /// `end_offset`, which may be revised until `time_ms` passes them.
     pub watermark_ms: i64,
-    /// The same for windows that are over by the clock, on a quiet stream. Not before the
-    /// watermark.
+    /// Like `watermark_ms`, but also covers the windows of a quiet stream that have ended by the
+    /// wall clock. Never earlier than `watermark_ms`.
     pub reported_ms: i64,
-    /// All sources of the aggregation are quiet, so that the time stays until new records come.
+    /// Whether all the aggregation's sources are quiet, so that its time stands still until new
+    /// records arrive.
     pub is_quiet: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct DerivedTimes {
     state: Mutex<State>,
-    /// Notified when somebody wants a later time than anybody before.
+    /// Notified when a reader requests a later time than any requested before.
     pub wanted: Notify,
 }
 
@@ -46,7 +47,7 @@ impl DerivedTimes {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets everything, because the aggregation starts here.
+    /// Resets the state. Called when the aggregation starts on this broker.
     pub fn clear(&self) {
         *self.lock() = State::default();
     }
@@ -55,8 +56,9 @@ impl DerivedTimes {
         self.lock().partitions.insert(partition, time);
     }
 
-    /// The time of a derived partition, which is to reach `wanted_ms` if it depends on the clock
-    /// alone. `None` if the aggregation does not run here, or has only just started.
+    /// Returns the progress of a derived partition, and requests that it advance to `wanted_ms` if
+    /// it depends only on the clock. `None` if the aggregation does not run here, or has only just
+    /// started.
     pub fn ask(&self, partition: i32, wanted_ms: i64) -> Option<DerivedTime> {
         let mut state = self.lock();
         let known = state.partitions.get(&partition).copied();
@@ -73,12 +75,13 @@ impl DerivedTimes {
         self.lock().lost_groups = groups;
     }
 
-    /// Call this after [`DerivedTimes::ask`], so that it has the losses up to that time.
+    /// The published lost groups. Call this after [`DerivedTimes::ask`], so that they include all
+    /// losses up to the time that it returned.
     pub fn lost_groups(&self) -> Bytes {
         self.lock().lost_groups.clone()
     }
 
-    /// The latest time that anybody has asked for.
+    /// The latest time that any reader has requested.
     pub fn wanted_ms(&self) -> Option<i64> {
         self.lock().wanted_ms
     }

@@ -1,4 +1,4 @@
-//! The inputs and outputs of a shard: what it is told, and what it wants done.
+//! The inputs (events) and outputs (effects) of a shard.
 
 use std::any::Any;
 use std::collections::HashSet;
@@ -25,14 +25,14 @@ use crate::replication::hibernation::Mark;
 use crate::replication::membership::Target;
 use crate::space::LowDisk;
 
-/// Names a partition within its shard. Never given out twice.
+/// Identifies a partition within its shard. Ids are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionId(pub u32);
 
-/// When an append is answered.
+/// When an append is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
-    /// `acks=0`: once the leader has appended. The client is not told.
+    /// `acks=0`: once the leader has appended it. The client gets no response.
     None,
     /// `acks=1`: once it is committed, or once a sole voter has appended it.
     Leader,
@@ -49,14 +49,15 @@ pub struct Append {
     pub batch: Bytes,
     pub acks: Acks,
     pub origin: AppendOrigin,
-    /// The guard with which the transaction's verification began; see [`Event::BeginVerification`].
+    /// The guard from the start of the transaction's verification; see
+    /// [`Event::BeginVerification`].
     pub guard: Option<VerificationGuard>,
-    /// If set, the batch is appended only while the replica leads in this epoch: a decision from an
-    /// earlier epoch may no longer hold.
+    /// If set, the batch is appended only if the replica leads in this epoch, since a decision made
+    /// in an earlier epoch may be stale.
     pub leader_epoch: Option<i32>,
-    /// How long an append with `acks=all` may wait for its answer, in milliseconds.
+    /// The timeout of an append with `acks=all`, in milliseconds.
     pub wait_ms_max: i64,
-    /// Held until the batch is in the log or has been refused.
+    /// A resource that is kept until the batch is in the log or has been refused.
     pub held: Option<Held>,
     pub reply: oneshot::Sender<Result<Appended, AppendError>>,
 }
@@ -72,12 +73,12 @@ pub struct Appended {
     pub leader_epoch: i32,
 }
 
-/// Why a batch was not appended, or why it is not known whether it was.
+/// Why an append failed, or why its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     #[error("this broker does not lead the partition")]
     NotLeader,
-    /// Nothing else is wrong with the batch. `partition::refusals` says why it is refused.
+    /// The batch is valid, but an earlier one was refused; see `partition::refusals`.
     #[error("a batch that comes before this one has been refused, and has to be sent again first")]
     PredecessorRefused,
     #[error("the partition does not exist on this broker")]
@@ -101,7 +102,7 @@ pub enum AppendError {
     LowDisk(LowDisk),
     #[error("{in_sync} replicas are in sync, and min.insync.replicas asks for {wanted}")]
     NotEnoughReplicas { in_sync: usize, wanted: usize },
-    /// The batch is committed, and will stay.
+    /// The batch is committed despite this error, and stays in the log.
     #[error("the batch was written, but fewer than {wanted} replicas are known to hold it")]
     NotEnoughReplicasAfterAppend { wanted: usize },
     /// The batch may be committed later, or not.
@@ -129,57 +130,57 @@ impl AppendError {
     }
 }
 
-/// Everything that is needed to open a partition.
+/// The request to open a partition.
 pub struct OpenPartition {
     pub key: PartitionKey,
     /// The topic's name, for log messages.
     pub topic: Arc<str>,
     pub directory: PathBuf,
     pub config: Arc<TopicConfig>,
-    /// Broker ids of the replicas that the partition was created with. They alone are enough to
-    /// elect its first leader.
+    /// The broker ids of the partition's initial replicas. They can elect its first leader on their
+    /// own.
     pub initial_voters: Vec<i32>,
     /// The witness that the partition was created with.
     pub founding_witness: Option<i32>,
-    /// The members that the group is to have now.
+    /// The group's current target membership.
     pub target: Target,
-    /// Whether assignments that leave this broker out remove the replica.
+    /// Whether the replica is removed by an assignment that omits this broker.
     pub may_be_removed: bool,
     pub reply: oneshot::Sender<Result<OpenedPartition, StorageError>>,
 }
 
 /// An event for the witnesses that a shard keeps.
 pub enum WitnessEvent {
-    /// The topic exists, so its partitions may ask for votes here.
+    /// Registers a topic, so that this shard acts as a witness for its partitions on request.
     Admit { topic_id: Uuid },
-    /// The topic has been deleted. The votes of replicas that have moved away go as well.
+    /// Removes a deleted topic's witnesses, and the votes of its replicas that have moved away.
     Forget { topic_id: Uuid, partitions: i32 },
-    /// All topics that have not been admitted are gone, and their Raft states go as with `Forget`.
+    /// Like `Forget`, for all topics that have not been registered with `Admit`.
     ForgetStrays,
-    /// Asks for the latest leader epoch that a partition's witness has heard of.
+    /// Requests the latest leader epoch known to a partition's witness.
     LeaderEpoch {
         group: PartitionKey,
         reply: oneshot::Sender<i32>,
     },
 }
 
-/// A partition that its shard has taken in.
+/// A partition that its shard has opened.
 pub struct OpenedPartition {
     pub id: PartitionId,
     pub view: Arc<PartitionView>,
-    /// Whether others take part in the partition's group, as far as this replica knows.
+    /// Whether the partition's group has other members, according to this replica.
     pub has_peers: bool,
 }
 
-/// A promise about the append times of a partition: every record at or after `end_offset` has a
-/// later time than `time_ms`.
+/// A guarantee about a partition's append times: every record at or after `end_offset` has a later
+/// time than `time_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeBound {
     pub end_offset: i64,
     pub time_ms: i64,
 }
 
-/// Why a partition promises nothing about its append times.
+/// Why a partition cannot provide a [`TimeBound`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TimeBoundError {
     #[error("this broker does not lead the partition")]
@@ -199,23 +200,24 @@ pub struct EpochEnd {
     pub end_offset: i64,
 }
 
-/// How far a replica has come, as its leader knows it. The leader itself is included.
+/// A replica's replication progress, as known to the leader. The leader has one too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaPosition {
     pub broker: i32,
     pub is_voter: bool,
-    /// -1 if not known.
+    /// The replica's log end offset; -1 if not known.
     pub log_end_offset: i64,
     pub heard_ms_ago: Option<i64>,
-    /// How long ago the replica held everything that the leader held then.
+    /// How long ago the replica was last caught up with the leader's log.
     pub caught_up_ms_ago: Option<i64>,
 }
 
 /// An input of a shard.
 pub enum Event {
     Open(Box<OpenPartition>),
-    /// Opens a partition while topics exist whose names differ from its topic's only in case.
-    /// Fails if its directory belongs to one of these, as it may where case is ignored.
+    /// Opens a partition whose topic name differs only in case from those of the topics
+    /// `namesakes`. Fails if its directory belongs to one of them, as it can on a case-insensitive
+    /// file system.
     OpenBeside {
         open: Box<OpenPartition>,
         namesakes: Vec<uuid::Uuid>,
@@ -228,17 +230,17 @@ pub enum Event {
         joins_after: u64,
     },
     Append(PartitionId, Append),
-    /// Begins to verify a transaction, before its coordinator is asked and the producer's first
-    /// batch is appended. Answers with the guard that the append has to bring along. The answer is
-    /// `None` if the transaction is open here already, so that nobody need be asked.
+    /// Begins the verification of a transaction, before the request to its coordinator and the
+    /// producer's first append. Replies with the guard that the append must carry, or with `None`
+    /// if the transaction is already open here and needs no verification.
     BeginVerification {
         partition: PartitionId,
         wanted: Verification,
         reply: oneshot::Sender<Option<VerificationGuard>>,
     },
-    /// Asks whether an append of this producer would be refused if it came now. A coordinator asks
-    /// before it decides what its append is to say: to take a decision back, it would have to read
-    /// its log again.
+    /// Checks whether an append by this producer would currently be refused. A coordinator checks
+    /// this before it decides what to append, since undoing a decision would mean reloading its
+    /// log.
     Validate {
         partition: PartitionId,
         batch: ProducerBatch,
@@ -246,23 +248,22 @@ pub enum Event {
         guard: Option<VerificationGuard>,
         reply: oneshot::Sender<Result<(), AppendError>>,
     },
-    /// Makes durable what is known to be committed: the log and the commit index. Otherwise a
-    /// restart goes back to the commit index that was last saved durably, and hears of the rest
-    /// once more.
+    /// Makes the log and the current commit index durable. Otherwise a restart falls back to the
+    /// last durable commit index, and learns of the later commits again.
     SaveCommit {
         partition: PartitionId,
         reply: oneshot::Sender<Result<(), StorageError>>,
     },
-    /// Begins to compact the replica's log; answers `None` if there is nothing to compact. The work
-    /// is done elsewhere; the shard only takes in the finished segments.
+    /// Begins to compact the replica's log; replies `None` if there is nothing to compact. The work
+    /// runs on another thread, and the shard only swaps in the finished segments.
     BeginCompaction {
         partition: PartitionId,
         settings: CompactionSettings,
         reply: oneshot::Sender<Result<Option<Compaction>, StorageError>>,
     },
-    /// Takes the next step to put a compacted segment in the place of the old ones; see
-    /// [`Log::swap_in`]. The segment comes back with the answer, so that the shard does not have to
-    /// close the last handles of large files.
+    /// Takes the next step in replacing old segments with a compacted one; see [`Log::swap_in`].
+    /// The segment is returned in the reply, so that the shard does not have to close the last
+    /// handles of large files.
     ///
     /// [`Log::swap_in`]: streamgauge_storage::log::Log::swap_in
     SwapIn {
@@ -275,26 +276,25 @@ pub enum Event {
         partition: PartitionId,
         up_to: i64,
     },
-    /// Compaction has found damage in the replica's log.
+    /// Compaction has found corruption in the replica's log.
     Damaged {
         partition: PartitionId,
         damage: StorageError,
     },
-    /// Moves the log start offset up (`DeleteRecords`); answers with the new one.
+    /// Advances the log start offset (`DeleteRecords`), and replies with the new one.
     DeleteRecords {
         partition: PartitionId,
         before_offset: i64,
         reply: oneshot::Sender<Result<i64, DeleteRecordsError>>,
     },
-    /// Replaces the state of the remote store, on all replicas. Is refused with `NotLeader` unless
-    /// `remote` has the revision of the present state. Answers with the log start offset.
+    /// Replaces the state of the remote store on all replicas, and replies with the log start
+    /// offset. Fails with `NotLeader` unless `remote` has the current state's revision.
     ProposeRemote {
         partition: PartitionId,
         remote: Box<RemoteLog>,
         reply: oneshot::Sender<Result<i64, DeleteRecordsError>>,
     },
-    /// Asks for a bound of the append times that is at least `wanted_ms`, or as late as the clock
-    /// allows.
+    /// Requests a [`TimeBound`] of at least `wanted_ms`, or as late as the clock allows.
     BoundTime {
         partition: PartitionId,
         wanted_ms: i64,
@@ -305,12 +305,12 @@ pub enum Event {
         leader_epoch: i32,
         reply: oneshot::Sender<Option<EpochEnd>>,
     },
-    /// The known producers of a partition, from committed batches only.
+    /// Requests the partition's producers, from committed batches only.
     Producers {
         partition: PartitionId,
         reply: oneshot::Sender<Option<Vec<ProducerEntry>>>,
     },
-    /// Asks a leader how far the replicas are; other replicas answer `None`.
+    /// Requests the replication progress of all replicas. A non-leader replies `None`.
     Replicas {
         partition: PartitionId,
         reply: oneshot::Sender<Option<Vec<ReplicaPosition>>>,
@@ -319,28 +319,29 @@ pub enum Event {
         partition: PartitionId,
         config: Arc<TopicConfig>,
     },
-    /// Sets the members that the group is to have.
+    /// Sets the group's target membership.
     Assign {
         partition: PartitionId,
         target: Target,
     },
-    /// Forgets the partition and removes its files. If the partition lives on elsewhere, this
-    /// replica's vote is kept, since the replica may be wanted again.
+    /// Closes the replica and removes its files. If the partition still exists elsewhere, the
+    /// replica's vote is kept, since the partition may be assigned here again.
     Delete {
         partition: PartitionId,
         /// The epoch of the assignment without this replica; `None` if the partition is gone.
         lives_on: Option<u64>,
         reply: oneshot::Sender<()>,
     },
-    /// Removes files that may be left of a replica that is not here any more.
+    /// Removes any files left by a replica that has moved away from this broker.
     RemoveLeftovers {
         key: PartitionKey,
         directory: PathBuf,
         /// The epoch of the assignment that left the replica out.
         epoch: u64,
     },
-    /// Removes the directories of partitions in this one whose topics are gone. All topics that
-    /// there are have to be named. A directory also stays if `topics` has its id, in base64.
+    /// Removes the partition directories in `directory` whose topics no longer exist. `topics` must
+    /// name all existing topics. A directory is also kept if `topics` contains its topic id, in
+    /// base64.
     RemoveStrays {
         directory: PathBuf,
         topics: HashSet<String>,
@@ -351,12 +352,12 @@ pub enum Event {
     Raft {
         messages: Vec<GroupMessage>,
     },
-    /// A shard of that broker is alive, and vouches for the groups that hibernate on it.
+    /// A heartbeat from a shard of that broker, which covers the groups that hibernate on it.
     ShardHeartbeat {
         broker: i32,
         mark: Mark,
     },
-    /// Messages to that broker were lost on the way.
+    /// Messages of these groups to that broker were dropped.
     Unreachable {
         broker: i32,
         groups: Vec<PartitionKey>,
@@ -365,7 +366,7 @@ pub enum Event {
     Disconnected {
         broker: i32,
     },
-    /// Hand the leadership over: to that broker, or to any replica in sync.
+    /// Transfers the leadership to broker `to`, or to any in-sync replica if that is `None`.
     Transfer {
         partition: PartitionId,
         to: Option<i32>,
@@ -377,9 +378,9 @@ pub enum Event {
     },
     /// An [`Effect::BlockingTask`] has ended.
     Done(Sequel),
-    /// Time has passed; retention, looser flushes and retries look at the clock.
+    /// A periodic tick, which drives retention, relaxed flushes and retries.
     Tick,
-    /// Write checkpoints and mark the logs clean; answers when all effects have ended. Later
+    /// Writes checkpoints and marks the logs clean. Replies when all effects have finished. Later
     /// requests are dropped.
     Close {
         reply: oneshot::Sender<()>,
@@ -387,7 +388,7 @@ pub enum Event {
 }
 
 impl Event {
-    /// The partition that has to be on the shard's thread for this event.
+    /// The partition that this event needs, so that the event must wait while it is detached.
     pub(super) fn partition(&self) -> Option<PartitionId> {
         match self {
             Self::Append(partition, _)
@@ -437,14 +438,14 @@ pub enum DeleteRecordsError {
     Storage(String),
 }
 
-/// A message of a partition's Raft group on its way between two brokers.
+/// A Raft message between two brokers, with the partition whose group it belongs to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupMessage {
     pub group: PartitionKey,
     pub message: Message,
 }
 
-/// Work that waits for the disk. Effects may run on any thread, in any order and at once.
+/// Work that blocks on the disk. Effects may run on any thread, in any order and concurrently.
 pub enum Effect {
     Sync { of: SyncOf, ticket: SyncTicket },
     BlockingTask(BlockingTask),
@@ -458,12 +459,12 @@ pub enum SyncOf {
     States,
     /// A block of the journal, with the small appends of several logs.
     Journal,
-    /// The segments that the journal has stood in for.
+    /// The segments whose syncs the journal has deferred.
     Checkpoint,
 }
 
 impl Effect {
-    /// Does the work. The shard must be given the event.
+    /// Runs the effect, and returns the completion event, which must be passed to the shard.
     pub fn run(self) -> Event {
         match self {
             Self::Sync { of, ticket } => Event::Synced {

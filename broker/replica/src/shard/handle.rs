@@ -1,4 +1,4 @@
-//! How the rest of the broker reaches a partition: it sends to the shard and reads from the view.
+//! Handles to shards and partitions: writes are sent to the shard, and reads use the view.
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,8 +24,8 @@ use crate::replication::membership::Target;
 
 type AppendReply = oneshot::Sender<Result<Appended, AppendError>>;
 
-/// Sends events to one shard. The mailbox has no bound of its own: what producers put into it is
-/// bounded by the memory that their requests may take.
+/// Sends events to one shard. The mailbox is unbounded, but the memory limit for requests bounds
+/// the appends in it.
 #[derive(Clone)]
 pub struct ShardHandle(Arc<Reached>);
 
@@ -44,12 +44,12 @@ impl ShardHandle {
         }))
     }
 
-    /// Sends an event. A shard that has stopped drops it, and with it the channel of its answer.
+    /// Sends an event. If the shard has stopped, the event and its reply channel are dropped.
     pub fn send(&self, event: Event) {
         drop(self.0.mailbox.send(event));
     }
 
-    /// How many events wait for the shard.
+    /// The number of events in the shard's mailbox.
     pub fn queue_length(&self) -> usize {
         self.0.mailbox.len()
     }
@@ -64,7 +64,7 @@ impl ShardHandle {
     }
 }
 
-/// A partition that this broker holds.
+/// A handle to a partition's replica on this broker.
 #[derive(Clone)]
 pub struct PartitionHandle {
     shard: ShardHandle,
@@ -87,8 +87,8 @@ impl PartitionHandle {
         Tiers::new(self.view.key(), self.view.reader(), remote)
     }
 
-    /// Sends a batch to the log. The order of calls is the order in the log; the future of the
-    /// answer may be awaited later.
+    /// Sends a batch to the log at once, so batches are appended in call order. The result may be
+    /// awaited later.
     pub fn append(&self, batch: Bytes, acks: Acks) -> PendingAppend {
         self.append_within(batch, acks, i64::MAX)
     }
@@ -120,11 +120,12 @@ impl PartitionHandle {
         })
     }
 
-    /// Appends what a coordinator has decided in that leader epoch; answered at its commit.
+    /// Appends a batch for a coordinator, provided that the replica still leads in `leader_epoch`.
+    /// Completes when the batch is committed.
     ///
-    /// With [`AppendOrigin::Client`] it is a batch of the coordinator's own. Otherwise it is
-    /// written for a producer's transaction: a marker, or a batch with that producer's id and epoch
-    /// and without a sequence, which is verified like a client's.
+    /// With [`AppendOrigin::Client`], the batch is the coordinator's own. Otherwise it belongs to a
+    /// producer's transaction: a marker, or a batch with that producer's id and epoch and no
+    /// sequence, which is verified like a client's.
     pub fn append_as_coordinator(
         &self,
         batch: Bytes,
@@ -145,8 +146,8 @@ impl PartitionHandle {
     }
 
     /// Appends a control batch that ends a transaction (see
-    /// [`streamgauge_protocol::batch::TransactionMarker`]); answered at its commit, or within
-    /// `wait_ms_max` milliseconds.
+    /// [`streamgauge_protocol::batch::TransactionMarker`]). Completes when it is committed, or
+    /// fails after `wait_ms_max` milliseconds.
     pub fn append_marker(
         &self,
         batch: Bytes,
@@ -188,8 +189,8 @@ impl PartitionHandle {
         PendingAppend(answer)
     }
 
-    /// See [`Event::BeginVerification`]. A replica that does not lead answers `None`, and refuses
-    /// the append later.
+    /// Begins a transaction's verification; see [`Event::BeginVerification`]. A non-leader returns
+    /// `None`, and refuses the append later.
     pub async fn begin_verification(&self, wanted: Verification) -> Option<VerificationGuard> {
         let (reply, answer) = oneshot::channel();
         self.shard.send(Event::BeginVerification {
@@ -200,7 +201,7 @@ impl PartitionHandle {
         answer.await.ok().flatten()
     }
 
-    /// See [`Event::Validate`].
+    /// Checks whether the producer's append would be refused; see [`Event::Validate`].
     pub async fn validate(
         &self,
         batch: ProducerBatch,
@@ -218,7 +219,7 @@ impl PartitionHandle {
         answer.await.unwrap_or(Err(AppendError::NotLeader))
     }
 
-    /// See [`Event::SaveCommit`].
+    /// Makes the log and the commit index durable; see [`Event::SaveCommit`].
     pub async fn save_commit(&self) -> Result<(), StorageError> {
         let (reply, answer) = oneshot::channel();
         self.shard.send(Event::SaveCommit {
@@ -228,7 +229,7 @@ impl PartitionHandle {
         answer.await.unwrap_or(Err(StorageError::Failed))
     }
 
-    /// See [`Event::BeginCompaction`].
+    /// Begins to compact the log; see [`Event::BeginCompaction`].
     pub async fn begin_compaction(
         &self,
         settings: CompactionSettings,
@@ -242,10 +243,9 @@ impl PartitionHandle {
         answer.await.unwrap_or(Ok(None))
     }
 
-    /// See [`Event::SwapIn`].
+    /// Replaces old segments with a compacted one, through all steps of [`Event::SwapIn`].
     ///
-    /// Puts the segment in as a whole, and returns whether the old ones were still there. Waits for
-    /// the disk and blocks meanwhile.
+    /// Returns whether the old segments still existed. Blocks the calling thread while it syncs.
     pub async fn swap_in(&self, mut cleaned: Box<CleanedSegment>) -> Result<bool, StorageError> {
         loop {
             let (reply, answer) = oneshot::channel();
@@ -266,7 +266,7 @@ impl PartitionHandle {
         }
     }
 
-    /// See [`Event::Compacted`].
+    /// Reports that the log is compacted up to that offset; see [`Event::Compacted`].
     pub fn compacted(&self, up_to: i64) {
         self.shard.send(Event::Compacted {
             partition: self.id,
@@ -274,7 +274,7 @@ impl PartitionHandle {
         });
     }
 
-    /// See [`Event::Damaged`].
+    /// Reports corruption that compaction has found; see [`Event::Damaged`].
     pub fn damaged(&self, damage: StorageError) {
         self.shard.send(Event::Damaged {
             partition: self.id,
@@ -293,8 +293,8 @@ impl PartitionHandle {
         answer.await.unwrap_or(Err(DeleteRecordsError::NotLeader))
     }
 
-    /// See [`Event::ProposeRemote`]. Returns whether the state is committed and applied here.
-    /// Otherwise it may be committed later, or never.
+    /// Proposes a new state of the remote store; see [`Event::ProposeRemote`]. Returns true once it
+    /// is committed and applied here. After false, it may still be committed later.
     pub async fn propose_remote(&self, remote: RemoteLog) -> bool {
         let (reply, answer) = oneshot::channel();
         self.shard.send(Event::ProposeRemote {
@@ -305,7 +305,7 @@ impl PartitionHandle {
         matches!(answer.await, Ok(Ok(_)))
     }
 
-    /// See [`Event::BoundTime`].
+    /// Requests a lower bound for future append times; see [`Event::BoundTime`].
     pub async fn bound_time(&self, wanted_ms: i64) -> Result<TimeBound, TimeBoundError> {
         let (reply, answer) = oneshot::channel();
         self.shard.send(Event::BoundTime {
@@ -335,7 +335,7 @@ impl PartitionHandle {
         answer.await.ok().flatten()
     }
 
-    /// How far the replicas are, if this one leads.
+    /// The replication progress of all replicas; `None` unless this one is the leader.
     pub async fn replicas(&self) -> Option<Vec<ReplicaPosition>> {
         let (reply, answer) = oneshot::channel();
         self.shard.send(Event::Replicas {
@@ -352,7 +352,7 @@ impl PartitionHandle {
         });
     }
 
-    /// Hands the leadership, if it is here, to that broker or to any replica in sync.
+    /// If this replica leads, transfers the leadership to broker `to`, or to any in-sync replica.
     pub fn transfer(&self, to: Option<i32>) {
         self.shard.send(Event::Transfer {
             partition: self.id,
@@ -360,7 +360,7 @@ impl PartitionHandle {
         });
     }
 
-    /// Sets the members that the partition's group is to have.
+    /// Sets the target membership of the partition's group.
     pub fn assign(&self, target: Target) {
         self.shard.send(Event::Assign {
             partition: self.id,
@@ -382,12 +382,12 @@ impl PartitionHandle {
     }
 }
 
-/// An append on its way.
+/// An append that has been sent to the shard, and whose result can be awaited.
 pub struct PendingAppend(oneshot::Receiver<Result<Appended, AppendError>>);
 
 impl PendingAppend {
-    /// Waits for the answer. If the shard stops before it has one, the answer is that it does not
-    /// lead: the client asks again elsewhere, and an idempotent producer's batch is not doubled.
+    /// Waits for the result. If the shard stops first, returns `NotLeader`, so that the client
+    /// retries on another broker, where an idempotent producer's batch is deduplicated.
     pub async fn answer(self) -> Result<Appended, AppendError> {
         self.0.await.unwrap_or(Err(AppendError::NotLeader))
     }

@@ -1,11 +1,12 @@
-//! The parts of a mirror that the rest of the broker sees. The crate `links` fills mirrors.
+//! The mirror types that are shared with the rest of the broker. The crate `links` writes to
+//! mirrors.
 
 use std::collections::VecDeque;
 
 use tokio::time::Instant;
 
-/// [`Reached`] overstates a lag by at most this part of it. It keeps this many ends for each
-/// factor of e by which the lag grows.
+/// [`Reached`] overstates a lag by at most 1/`PRECISION` of it. It keeps this many end offsets for
+/// each factor of e by which the lag grows.
 const PRECISION: u32 = 64;
 
 /// The end of a mirrored partition on its source cluster.
@@ -17,16 +18,18 @@ pub struct SourceEnd {
     pub at: Instant,
 }
 
-/// The last time whose end on the source a mirror has reached.
+/// Measures a mirror's lag: the latest time at which the source's end offset was one that the
+/// mirror has reached.
 #[derive(Debug, Default)]
 pub struct Reached {
-    /// The ends that the mirror has yet to reach, the oldest first.
+    /// The source end offsets that the mirror has not reached yet, oldest first.
     awaited: VecDeque<SourceEnd>,
     at: Option<Instant>,
 }
 
 impl Reached {
-    /// Notes the newest end. A busy mirror may never reach it, so earlier ones are kept too.
+    /// Records the source's newest end offset. A busy mirror may never catch up with the newest, so
+    /// earlier ones are kept too.
     pub fn note(&mut self, end: SourceEnd) {
         let mut newest = self.awaited.iter().rev().map(|it| it.at);
         if let (Some(last), Some(before)) = (newest.next(), newest.next())
@@ -38,7 +41,7 @@ impl Reached {
         self.awaited.push_back(end);
     }
 
-    /// Takes the mirror's end, and returns [`Reached::at`].
+    /// Advances to the mirror's current end offset, and returns [`Reached::at`].
     pub fn update(&mut self, mirror_end: i64) -> Option<Instant> {
         while let Some(end) = self.awaited.front().filter(|it| it.offset <= mirror_end) {
             self.at = self.at.max(Some(end.at));
@@ -47,7 +50,7 @@ impl Reached {
         self.at
     }
 
-    /// `None` until the mirror has reached an end.
+    /// The time of the latest source end that the mirror has reached; `None` until it reaches one.
     pub fn at(&self) -> Option<Instant> {
         self.at
     }

@@ -1,7 +1,7 @@
 //! Shards, which own the partitions.
 //!
-//! A [`core::Shard`] is a state machine: it is given events and the time, and hands out effects
-//! (syncs and other work that waits for the disk). [`runner`] gives it a thread, and has pools for
+//! A [`core::Shard`] is a state machine: it takes events and the time, and returns effects (syncs
+//! and other work that blocks on the disk). [`runner`] runs it on a thread, with thread pools for
 //! the effects; a simulator does the same with simulated time and disks.
 //!
 //! Reads do not go through the shard: a partition publishes a [`view::PartitionView`].

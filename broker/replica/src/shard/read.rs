@@ -1,5 +1,5 @@
-//! Reading a partition's log for consumers: on this thread if the records are in memory, on another
-//! one if they have to come from the disk.
+//! Reads a partition's log for consumers: on the calling thread if the records are in memory, and
+//! on a blocking thread if they must be read from disk.
 
 use std::collections::HashMap;
 
@@ -24,7 +24,7 @@ pub async fn read(
 }
 
 /// The offset of the first record below `offset_limit` whose timestamp is at least `time_ms`. The
-/// search walks indexes and batches that may be on disk only. It leaves out the remote tier; see
+/// search runs on a blocking thread, since it may read from disk. It ignores the remote tier; see
 /// [`super::tiers`].
 pub async fn offset_at(
     view: &PartitionView,
@@ -39,7 +39,7 @@ pub async fn offset_at(
     }
 }
 
-/// Batches of transactions that have ended, with the list of those that were aborted.
+/// The result of a `read_committed` read: the batches, and the aborted transactions among them.
 #[derive(Debug)]
 pub struct Committed {
     pub read: ReadSlices,
@@ -47,7 +47,7 @@ pub struct Committed {
     pub aborted: Vec<AbortedTransaction>,
 }
 
-/// Reads batches below a last stable offset that the view has shown.
+/// Reads batches and their aborted transactions, below a last stable offset taken from the view.
 pub async fn read_committed(
     reader: &LogReader,
     offset: i64,
@@ -74,7 +74,7 @@ async fn without_blocking<T: Send + 'static>(
     if let Some(found) = reader.without_waiting(&look) {
         let read = found.as_ref().map(read_of);
         if read.is_ok_and(|read| read.limited && read.bytes > 0) {
-            // The caller will ask for more at once. A backlog must not keep the thread to itself.
+            // Yield, since the caller will read again at once and must not monopolise the thread.
             tokio::task::yield_now().await;
         }
         return found;
@@ -87,8 +87,8 @@ async fn without_blocking<T: Send + 'static>(
 }
 
 impl Committed {
-    /// The batches without those of aborted transactions, for readers on this broker. Clients of
-    /// the protocol leave these out themselves. Markers stay.
+    /// Returns the batches without those of aborted transactions, for readers on this broker; Kafka
+    /// clients filter them themselves. Transaction markers are kept.
     pub fn into_slices(self) -> Vec<Bytes> {
         if self.aborted.is_empty() {
             return self.read.slices;
@@ -119,7 +119,7 @@ impl Committed {
 fn without(is_left_out: &impl Fn(&BatchHeader) -> bool, slice: &Bytes) -> Vec<Bytes> {
     let mut pieces = Vec::new();
     let (mut from, mut to) = (0, 0);
-    // Damaged batches stay, so that the reader finds them.
+    // Stop at a corrupt batch and keep the rest, so that the reader detects the corruption.
     for (header, batch) in BatchIter::new(slice.clone()).map_while(Result::ok) {
         let end = to + batch.len();
         if is_left_out(&header) {

@@ -17,32 +17,34 @@ use super::handle::ShardHandle;
 use crate::replication::hibernation::Mark;
 use crate::space::Space;
 
-/// The threads for disk I/O are many and do not recurse, and `ulimit -d` counts their whole stacks.
+/// A small stack for the disk I/O threads: they are many, they do not recurse, and `ulimit -d`
+/// counts their whole stacks.
 const HELPER_STACK_BYTES: usize = 512 << 10;
 
-/// How often a shard looks at the clock.
+/// The interval between a shard's ticks.
 const TICK: Duration = Duration::from_millis(100);
 
-/// A turn takes at most this many events before it writes, so that the first need not wait long.
+/// The most events that a shard handles before it flushes, which bounds the first one's latency.
 const EVENTS_PER_TURN_MAX: usize = 1024;
 
-/// Files synced at the same time. Syncs of different files overlap in the device and the journal;
-/// beyond a few threads nothing is gained.
+/// The number of files that are synced concurrently. Syncs of different files overlap in the device
+/// and the journal, but more than a few threads gain nothing.
 const SYNC_THREADS: usize = 8;
 
 /// A lane of blocking tasks has a thread for each shard, and at least this many.
 const LANE_THREADS_MIN: usize = 4;
 
-/// Carries messages to other brokers. Must not block; what it cannot carry it drops and reports.
+/// Sends messages to other brokers. It must not block, and so drops and reports what it cannot
+/// send.
 pub trait Outbound: Send + Sync {
     fn send(&self, to: i32, messages: Vec<GroupMessage>);
 
-    /// Tells a broker that this shard is alive.
+    /// Sends a shard heartbeat to a broker.
     fn shard_heartbeat(&self, to: i32, mark: Mark);
 }
 
-/// Starts the threads of all shards of a broker, in the order of their numbers. With `space`, they
-/// keep their disk above a floor; see [`Shard::guard_space`].
+/// Starts a thread for each shard of a broker, in shard order. With `space`, the shards keep the
+/// free disk space above a floor; see [`Shard::guard_space`].
 pub fn start_all(
     settings: impl IntoIterator<Item = ShardSettings>,
     disk: &Arc<dyn Disk>,
@@ -126,15 +128,15 @@ fn run(
     }
 }
 
-/// Sleeps as soon as the channel is empty. `Receiver::recv` first spins and yields. That is wasted
-/// while a sync is under way, and on a busy machine each yield costs a time slice.
+/// Returns a `Select` that sleeps as soon as the channel is empty. `Receiver::recv` first spins and
+/// yields, which is wasted during a sync, and on a busy machine each yield costs a time slice.
 fn waiting_for<T>(channel: &Receiver<T>) -> Select<'_> {
     let mut waiting = Select::new();
     waiting.recv(channel);
     waiting
 }
 
-/// When the next turn is due if no event comes.
+/// The deadline for the next iteration of the event loop if no event arrives.
 fn next_turn(shard: &Shard, next_tick: Instant) -> Instant {
     shard.next_flush_ms().map_or(next_tick, |due_ms| {
         let wait_ms = u64::try_from(due_ms - clock::now_ms()).unwrap_or(0);
@@ -142,9 +144,8 @@ fn next_turn(shard: &Shard, next_tick: Instant) -> Instant {
     })
 }
 
-/// In debug builds, panics when a partition of the topic that `PANIC_ON_TOPIC` names is opened. A
-/// test uses it to see what becomes of a broker that loses a shard; no damage to the files is sure
-/// to bring that about.
+/// In debug builds, panics when a partition of the topic named by `PANIC_ON_TOPIC` is opened. A
+/// test uses it to crash a shard, which no file corruption does reliably.
 #[cfg(debug_assertions)]
 fn panic_if_told(event: &Event) {
     if let Event::Open(open) = event
@@ -154,7 +155,7 @@ fn panic_if_told(event: &Event) {
     }
 }
 
-/// Hands the shard's messages on, those for one broker together.
+/// Sends the shard's messages, batched by destination broker, and then its shard heartbeats.
 fn send_all(shard: &mut Shard, outbound: &dyn Outbound) {
     let mut by_broker: Vec<(i32, Vec<GroupMessage>)> = Vec::new();
     for (to, message) in shard.take_outbox() {
@@ -171,13 +172,13 @@ fn send_all(shard: &mut Shard, outbound: &dyn Outbound) {
     }
 }
 
-/// The threads that wait for the disk, for all shards of a broker.
+/// The thread pools for blocking disk I/O, shared by all shards of a broker.
 #[derive(Clone)]
 pub struct Pools {
     syncs: Sender<Job>,
     /// One thread, so that the blocks which queue up during a sync share the next one.
     journal: Sender<Job>,
-    /// The journal's checkpoint may sync thousands of files.
+    /// A separate thread for the journal's checkpoints, which may sync thousands of files.
     checkpoints: Sender<Job>,
     lent: Sender<Job>,
     files: Sender<Job>,
@@ -217,7 +218,7 @@ impl Pools {
                 Lane::Reads => &self.reads,
             },
         };
-        // The threads live as long as this sender does.
+        // Ignore the result: the pool's threads live as long as this sender does.
         drop(pool.send(Job {
             effect,
             submitted: Instant::now(),
@@ -226,7 +227,8 @@ impl Pools {
     }
 }
 
-/// The queue needs no bound: a replica has one job in it at most, or one for each follower.
+/// Starts a thread pool and returns its queue. The queue needs no bound: a replica has at most one
+/// job in it, or one for each follower.
 fn start_pool(name: &str, threads: usize, failures: &Failures) -> std::io::Result<Sender<Job>> {
     let (jobs, queue) = unbounded();
     for number in 0..threads {

@@ -1,7 +1,8 @@
 //! Reads a partition's local segments and its records in the remote store as one log.
 //!
-//! Offsets below the local start come from a [`RemoteReader`], which answers from its cache and
-//! downloads in the background. A store that fails gives an I/O error, never "out of range".
+//! Offsets below the local log start are read through a [`RemoteReader`], which serves them from
+//! its cache and downloads in the background. A store failure is an I/O error, never "out of
+//! range".
 
 use std::io;
 use std::sync::Arc;
@@ -19,14 +20,14 @@ use tokio::time::{Instant, timeout_at};
 use super::read::{self, Committed};
 use super::view::PartitionKey;
 
-/// How long one read or search waits for the store. A download goes on after that. A broker that
-/// has asked another one waits longer, so it learns the cause.
+/// How long one read or search waits for the store. The download continues afterwards. A broker
+/// that forwards the request uses a longer timeout, so that it receives the real error.
 pub const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The records that partitions have in the store.
+/// Reads partitions' records from the remote store.
 pub trait RemoteReader: Send + Sync {
-    /// The first block that `seek` admits; `None` if there is none. Never waits: if a download is
-    /// needed, it returns [`RemoteError::Pending`] and notifies `waiter` later.
+    /// The first block that matches `seek`, if any. Never waits: if a download is needed, it
+    /// returns [`RemoteError::Pending`] and notifies `waiter` later.
     fn block(
         &self,
         key: PartitionKey,
@@ -36,18 +37,18 @@ pub trait RemoteReader: Send + Sync {
     ) -> Result<Option<Block>, RemoteError>;
 }
 
-/// Admits the blocks that end after `offset`, and have a timestamp of at least `time_ms`.
+/// Selects the blocks that end after `offset` and contain a timestamp of at least `time_ms`.
 #[derive(Debug, Clone, Copy)]
 pub struct Seek {
     pub offset: i64,
     pub time_ms: i64,
-    /// Objects that begin here or later are of no interest.
+    /// Objects that begin at or after this offset are ignored.
     pub offset_limit: i64,
     /// Whether the caller is likely to need the next blocks too.
     pub reads_ahead: bool,
 }
 
-/// Whole batches, whose checksum has been verified.
+/// A block of whole batches from the remote store, whose checksum has been verified.
 pub struct Block {
     pub batches: Bytes,
     pub end_offset: i64,
@@ -64,7 +65,7 @@ pub enum RemoteError {
 }
 
 impl RemoteError {
-    /// The cause of a read's error, if it lies with the store.
+    /// The remote store error inside a `ReadError`, if it has one.
     pub fn of(error: &ReadError) -> Option<&Self> {
         match error {
             ReadError::Io(error) => error.get_ref()?.downcast_ref(),
@@ -84,7 +85,7 @@ pub struct Wanted {
     pub lists_aborted: bool,
 }
 
-/// Both tiers of a partition.
+/// A reader over a partition's local log and its remote tier.
 #[derive(Clone, Copy)]
 pub struct Tiers<'a> {
     key: PartitionKey,
@@ -101,8 +102,8 @@ impl<'a> Tiers<'a> {
         Self { key, local, remote }
     }
 
-    /// Reads for code that acts on the records: verifies the checksums of local batches too, and
-    /// waits for the store for up to `wait_max`.
+    /// Reads batches for code that processes the records: verifies the checksums of local batches
+    /// too, and waits for the store for up to `wait_max`.
     pub async fn read_checked(
         self,
         wanted: Wanted,
@@ -129,8 +130,8 @@ impl<'a> Tiers<'a> {
         tiers.try_read(wanted, waiter).await
     }
 
-    /// Does not wait for the store. After [`RemoteError::Pending`], `waiter` gets a notification
-    /// when it is time to try again.
+    /// Reads batches from either tier, without waiting for the store. After
+    /// [`RemoteError::Pending`], `waiter` is notified when it is time to retry.
     pub async fn try_read(
         self,
         mut wanted: Wanted,
@@ -143,12 +144,13 @@ impl<'a> Tiers<'a> {
                 if read.bytes > 0 || read.limited || read.next_offset <= wanted.offset {
                     return Ok(found);
                 }
-                // Offsets without records, as compaction has left them before the upload.
+                // Skip a range of offsets whose records were compacted away before the upload.
                 wanted.offset = read.next_offset;
                 continue;
             }
             let found = self.read_local(wanted).await;
-            // Retention may have removed the segment, or only its aborted transactions, meanwhile.
+            // Retry from the store if retention has meanwhile removed the segment, or just its
+            // aborted transactions.
             if wanted.offset >= self.local.log_start_offset() || self.local.remote().is_none() {
                 return found;
             }
@@ -171,8 +173,8 @@ impl<'a> Tiers<'a> {
         Ok(Committed { read, aborted })
     }
 
-    /// Like [`Self::try_read`], for an offset below the local start. It may find only offsets
-    /// without records.
+    /// Like [`Self::try_read`], for an offset below the local log start. The result may skip
+    /// offsets and contain no records.
     fn try_read_remote(self, wanted: Wanted, waiter: &Arc<Notify>) -> Result<Committed, ReadError> {
         let (offset, local_start) = (wanted.offset, self.local.log_start_offset());
         let out_of_range = |log_start_offset| ReadError::OffsetOutOfRange {
@@ -185,14 +187,14 @@ impl<'a> Tiers<'a> {
                 return Err(out_of_range(remote.start_offset.min(local_start)));
             }
             Some(remote) if offset < remote.end_offset => remote,
-            // Retention has removed these records here before the topic was tiered.
+            // Retention removed these records locally before the topic was tiered.
             _ => return Err(out_of_range(local_start)),
         };
         let seek = Seek {
             offset,
             time_ms: i64::MIN,
             offset_limit: wanted.offset_limit,
-            // A read of one byte only looks at one batch.
+            // Do not read ahead for a one-byte read, which needs only one batch.
             reads_ahead: wanted.bytes_max > 1,
         };
         let block = match offset < wanted.offset_limit {
@@ -228,7 +230,8 @@ impl<'a> Tiers<'a> {
             }
             let local = self.local.clone();
             let found = run_search(move || local.offset_for_timestamp(time_ms, offset_limit)).await;
-            // A segment that has gone since may hold an earlier record.
+            // Search again if a local segment was removed meanwhile, since it may hold an earlier
+            // match.
             if local_start == self.local.log_start_offset() || self.local.remote().is_none() {
                 return found;
             }
@@ -246,8 +249,9 @@ impl<'a> Tiers<'a> {
         let Some(remote) = self.local.active_remote() else {
             return Ok(found);
         };
-        // Usually the first guess finds a record, and the second none. But the largest timestamp of
-        // an extent or a segment may lie outside the log's offsets, and then bisection follows.
+        // Binary search for the largest timestamp, starting with two guesses. Usually the first
+        // finds a record and the second none. But the largest timestamp of an extent or a segment
+        // may belong to a record outside the log's offsets.
         let extents_ms = remote.extents.iter().map(|extent| extent.max_timestamp);
         let known_ms = extents_ms.fold(found.map_or(0, |found| found.timestamp), i64::max);
         let mut guesses = [known_ms, known_ms.saturating_add(1)].into_iter();
@@ -297,7 +301,7 @@ impl<'a> Tiers<'a> {
     ) -> Result<Option<Block>, ReadError> {
         let found = match self.remote {
             Some(reader) => reader.block(self.key, remote, seek, waiter),
-            // The broker is starting.
+            // The remote reader is not attached yet, because the broker is starting.
             None => Err(RemoteError::Failed("it is not open yet".to_owned())),
         };
         found.map_err(|error| ReadError::Io(io::Error::other(error)))
@@ -305,7 +309,7 @@ impl<'a> Tiers<'a> {
 }
 
 impl Block {
-    /// The batches that a read of the local log would return.
+    /// Trims the block to the batches that the same read of the local log would return.
     fn cut(self, wanted: Wanted) -> Result<Committed, ReadError> {
         let mut read = ReadSlices {
             next_offset: wanted.offset,
@@ -348,13 +352,14 @@ impl Block {
     }
 }
 
-/// If the error is that of a pending download: waits for it, and returns whether it ended in time.
+/// If `error` is a pending download, waits for it and returns whether it finished by `deadline`.
+/// Otherwise returns false.
 async fn may_retry(error: Option<&ReadError>, waiter: &Notify, deadline: Instant) -> bool {
     error.and_then(RemoteError::of) == Some(&RemoteError::Pending)
         && timeout_at(deadline, waiter.notified()).await.is_ok()
 }
 
-/// A search walks indexes and batches that may be on disk only, and decompresses them.
+/// Runs a search on a blocking thread, since it may read from disk and decompress batches.
 async fn run_search<T: Send + 'static>(
     search: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {

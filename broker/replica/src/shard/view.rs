@@ -1,5 +1,5 @@
-//! The side of a partition that readers see: its log below the high watermark. They need not ask
-//! the shard that owns it.
+//! The state of a partition that readers use without contacting its shard, including its log below
+//! the high watermark.
 //!
 //! The shard is the only writer. Readers load positions with acquire ordering and read the log's
 //! files directly; a position is published only after the bytes below it are.
@@ -17,7 +17,7 @@ use super::changes::Changes;
 use super::derived_times::DerivedTimes;
 use super::mirror::SourceEnd;
 
-/// Names a partition by its topic's id and its index. A recreated topic has another id.
+/// Identifies a partition by its topic's id and its index. A recreated topic has a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionKey {
     pub topic_id: Uuid,
@@ -33,7 +33,7 @@ impl PartitionKey {
     }
 }
 
-/// What a replica has appended as the leader since it was opened.
+/// The records and bytes that a replica has appended as the leader since it was opened.
 #[derive(Debug, Default)]
 pub struct AppendCounts {
     pub records: Counter,
@@ -44,7 +44,8 @@ pub struct AppendCounts {
 pub struct PartitionView {
     key: PartitionKey,
     reader: LogReader,
-    /// See [`crate::replication::membership::Membership::joins_after`].
+    /// The epoch of the assignment that removed this replica's predecessor; see
+    /// [`crate::replication::membership::Membership::joins_after`].
     joins_after: u64,
     high_watermark: AtomicI64,
     last_stable_offset: AtomicI64,
@@ -63,15 +64,16 @@ pub struct PartitionView {
     failure: OnceLock<String>,
     appended: AppendCounts,
     waiters: Waiters,
-    /// Unused but for the first partition of an aggregation's internal topic.
+    /// The progress of an aggregation's results. Only its internal topic's first partition uses
+    /// this.
     derived_times: Arc<DerivedTimes>,
     source_end: Mutex<Option<SourceEnd>>,
     source_stable_offset: AtomicI64,
-    /// All jobs had read the records before this offset when they were last asked.
+    /// The offset below which all jobs had read the records at the last check.
     read_by_jobs: AtomicI64,
-    /// Retention holds expired records, since jobs may not have read them.
+    /// Set when retention keeps expired records because jobs may not have read them.
     awaits_jobs: AtomicBool,
-    /// Is told of every change except those of positions.
+    /// Notified of every change except those of offsets.
     changes: Arc<Changes>,
 }
 
@@ -80,8 +82,8 @@ impl PartitionView {
         Self::of_replica(key, reader, high_watermark, 0, Arc::default())
     }
 
-    /// The view of a replica that has come after an assignment without it. `joins_after` is the
-    /// epoch of that assignment; 0 if there was none.
+    /// Creates the view of a replica. `joins_after` is the epoch of the assignment that removed its
+    /// predecessor from this broker; 0 if there was none.
     pub(super) fn of_replica(
         key: PartitionKey,
         reader: LogReader,
@@ -119,9 +121,9 @@ impl PartitionView {
         self.key
     }
 
-    /// Whether the replica has come after the assignment of that epoch, which left its predecessor
-    /// out. A broker that starts again may hear of that assignment once more, if it did not know
-    /// yet that it was committed.
+    /// Whether this replica was created after the assignment of that epoch removed its predecessor.
+    /// A restarted broker may receive that assignment again, if it had not known that it was
+    /// committed.
     pub fn has_come_after(&self, epoch: u64) -> bool {
         self.joins_after > 0 && self.joins_after >= epoch
     }
@@ -141,7 +143,8 @@ impl PartitionView {
         self.last_stable_offset.load(Ordering::Acquire)
     }
 
-    /// The first offset in either tier. [`Self::reader`] reads only the local one.
+    /// The first offset in the local log or the remote tier. [`Self::reader`] reads only the
+    /// former.
     pub fn log_start_offset(&self) -> i64 {
         self.reader.earliest_offset()
     }
@@ -152,7 +155,7 @@ impl PartitionView {
 
     /// Counts a batch that this replica has appended as the leader.
     pub(super) fn note_appended(&self, records: u64, bytes: u64) {
-        // Only the partition's shard appends.
+        // `add_alone` suffices, because the partition's shard is the only writer.
         self.appended.records.add_alone(records);
         self.appended.bytes.add_alone(bytes);
     }
@@ -173,7 +176,7 @@ impl PartitionView {
         self.failure().is_some()
     }
 
-    /// Whether retention has asked for [`Self::publish_read_by_jobs`] since the last call.
+    /// Whether retention has requested a new [`Self::publish_read_by_jobs`] since the last call.
     pub fn take_awaits_jobs(&self) -> bool {
         self.awaits_jobs.swap(false, Ordering::AcqRel)
     }
@@ -182,7 +185,7 @@ impl PartitionView {
         self.read_by_jobs.store(offset, Ordering::Release);
     }
 
-    /// The offset up to which all jobs are known to have read. Asks for a newer one.
+    /// Returns the offset up to which all jobs are known to have read, and requests an update.
     pub(super) fn ask_read_by_jobs(&self) -> i64 {
         self.awaits_jobs.store(true, Ordering::Release);
         self.read_by_jobs.load(Ordering::Acquire)
@@ -193,7 +196,8 @@ impl PartitionView {
         self.failure.get().map(String::as_str)
     }
 
-    /// Marks the replica as failed: it takes no more writes, as nobody knows what its files hold.
+    /// Marks the replica as failed: it accepts no more writes, since its files' contents are
+    /// unknown.
     pub fn publish_failed(&self, reason: &str) {
         self.failure.get_or_init(|| reason.to_owned());
         self.changes.note([self.key]);
@@ -209,8 +213,8 @@ impl PartitionView {
         self.follows.store(follows, Ordering::Release);
     }
 
-    /// The broker that leads, as far as this replica knows; -1 if it knows of none. A replica that
-    /// cannot write may name a leader that leads no more.
+    /// The leader's broker id according to this replica; -1 if unknown. It may be stale if the
+    /// replica cannot write.
     pub fn leader(&self) -> i32 {
         self.leader.load(Ordering::Acquire)
     }
@@ -224,7 +228,7 @@ impl PartitionView {
         in_sync.sort_unstable();
         let before = self.in_sync.load();
         if **before != in_sync {
-            // A leader that has just been elected has not lost or got any.
+            // Do not count a new leader's first in-sync set as a shrink or an expansion.
             if self.is_serving() {
                 match in_sync.len() < before.len() {
                     true => self.changes.in_sync_shrinks.add(1),
@@ -241,7 +245,7 @@ impl PartitionView {
         self.leader_epoch.load(Ordering::Acquire)
     }
 
-    /// The epoch of the last assignment whose members the group has.
+    /// The epoch of the last assignment that the group's membership has reached.
     pub fn settled(&self) -> u64 {
         self.settled.load(Ordering::Acquire)
     }
@@ -251,18 +255,18 @@ impl PartitionView {
         self.waiters.notify();
     }
 
-    /// Whether this broker may answer for the partition as its leader.
+    /// Whether this broker may serve requests for the partition as its leader.
     pub fn is_serving(&self) -> bool {
         self.serving.load(Ordering::Acquire)
     }
 
-    /// How far the results are complete of the aggregation that has this partition as the first one
-    /// of its internal topic.
+    /// The progress of an aggregation's results, if this is the first partition of its internal
+    /// topic.
     pub fn derived_times(&self) -> &Arc<DerivedTimes> {
         &self.derived_times
     }
 
-    /// On the leader of a mirror: the end that the last fetch from the source has found.
+    /// On the leader of a mirror: the source's end offset as of the last fetch from it.
     pub fn source_end(&self) -> Option<SourceEnd> {
         *self
             .source_end
@@ -282,7 +286,7 @@ impl PartitionView {
         self.source_stable_offset.load(Ordering::Acquire)
     }
 
-    /// Call this before [`Self::publish_source_end`].
+    /// Publishes the source's last stable offset. Call this before [`Self::publish_source_end`].
     pub fn publish_source_stable_offset(&self, offset: i64) {
         self.source_stable_offset.store(offset, Ordering::Release);
     }
@@ -334,10 +338,12 @@ impl PartitionView {
 /// The readers that wait for a partition to change.
 #[derive(Default)]
 struct Waiters {
-    /// Spares the lock when nobody waits, which is the common case under load.
+    /// Whether any waiter is registered. It avoids the lock when none is, which is common under
+    /// load.
     any: AtomicBool,
-    /// The address of the last waiter in the list, or 0. Spares the lock when a consumer registers
-    /// again with a quiet partition. The list's reference keeps the address from being reused.
+    /// The address of the last waiter in the list, or 0. It avoids the lock when a consumer
+    /// registers again with an idle partition. The list's reference keeps the address from being
+    /// reused.
     last: AtomicUsize,
     list: Mutex<Vec<Weak<Notify>>>,
 }
@@ -348,10 +354,10 @@ impl Waiters {
             return;
         }
         let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
-        // The last waiter may be dropped below, which frees its address.
+        // Clear `last` first: that waiter may be dropped below, which frees its address for reuse.
         self.last.store(0, Ordering::SeqCst);
-        // Fetches that time out on a quiet partition leave their entries behind; dropping the dead
-        // ones whenever the list is about to grow keeps it as long as there are live waiters.
+        // Prune dead entries before the list grows, which bounds it by the number of live waiters.
+        // Fetches that time out on an idle partition leave such entries behind.
         if list.len() == list.capacity() {
             list.retain(|other| other.strong_count() > 0);
         }
@@ -361,9 +367,9 @@ impl Waiters {
         {
             list.push(Arc::downgrade(waiter));
         }
-        // A swap and not a store: if a notification has just found nobody, this reads what it wrote
-        // and so sees the positions published before it. A store could be overtaken by the look at
-        // the positions that follows, and the change would be missed.
+        // Use a swap, not a store: if `notify` has just found no waiters, this reads its write, and
+        // so observes the positions published before it. A store could be reordered after the
+        // caller's next load of the positions, and the change would be missed.
         self.any.swap(true, Ordering::SeqCst);
         let last = list.last().map_or(0, |last| last.as_ptr().addr());
         self.last.store(last, Ordering::SeqCst);

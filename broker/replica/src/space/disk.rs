@@ -1,5 +1,5 @@
-//! The disk as the broker uses it: writes are counted, and those that a full disk refuses are
-//! repeated with space from the reserve.
+//! A `Disk` wrapper that counts the bytes written, and retries with space from the reserve when a
+//! full disk refuses a write.
 
 use std::ffi::OsStr;
 use std::io::{self, IoSlice};
@@ -21,11 +21,11 @@ struct GuardedFile {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FileKind {
-    /// Only small appends may use the reserve.
+    /// A log segment. Only small appends may use the reserve.
     Segment,
     /// A copy that compaction writes. It never uses the reserve.
     Cleaned,
-    /// Logs do without it, so it never uses the reserve.
+    /// A journal file. Logs work without the journal, so it never uses the reserve.
     Journal,
     /// Checkpoints, indexes and Raft's states.
     Other,
@@ -81,7 +81,7 @@ impl Disk for GuardedDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        // A copy-on-write file system needs space even for this.
+        // A copy-on-write file system needs free space even to remove a file.
         self.0
             .with_reserve(Some(0), || self.0.disk.remove_file(path))
     }

@@ -1,9 +1,9 @@
-//! Keeps a broker from filling its disk, and lets it free a disk that is full all the same.
+//! Keeps a broker from filling its disk, and lets it free space if the disk fills up anyway.
 //!
-//! All shards share one [`Space`]. It measures the free space once a tick. In between, it subtracts
-//! what is written and what is *claimed*: admitted, but not yet written. So an append needs no
-//! system call, and a burst cannot jump over the floor. `policy` decides who may write, and
-//! `reserve` holds the space for removals.
+//! All shards share one [`Space`], which measures the free space once a tick. In between, it
+//! subtracts the bytes that are written or *claimed* (admitted, but not yet written). So an append
+//! needs no system call, and a burst cannot overshoot the floor, the minimum free space. `policy`
+//! decides which writes are admitted, and `reserve` sets space aside for deletions.
 
 mod disk;
 mod policy;
@@ -24,16 +24,16 @@ use reserve::Reserve;
 
 const MEASURE_INTERVAL_MS: u64 = 100;
 
-/// The reserve grows by at most this much in one tick, since a shard waits for it.
+/// The reserve grows by at most this much per tick, since writing it blocks a shard.
 const GROWTH_BYTES_MAX: i64 = 1 << 20;
 
-/// A refused write takes its own size from the reserve, and one such part for the file system's
-/// blocks. If the whole reserve were given up, the program that fills the disk would take it.
+/// A refused write frees its own size from the reserve, plus 1/`RESERVE_PARTS` of the reserve for
+/// file system blocks. Freeing all of it would hand it to the program that is filling the disk.
 const RESERVE_PARTS: i64 = 64;
 
 const REMEDY: &str = "delete topics or records, lower a topic's retention, or enlarge the disk";
 
-/// A write is refused because that broker's disk is below its floor.
+/// A write was refused because `broker` has less free disk space than its floor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the disk refused the write: broker {broker} is low on disk space (see \
@@ -46,16 +46,16 @@ pub struct LowDisk {
 /// Returns the free bytes of a file system.
 pub type Measure = Box<dyn Fn() -> io::Result<u64> + Send + Sync>;
 
-/// The free space of a broker's disk.
+/// Tracks the free space of a broker's disk, and admits writes.
 pub struct Space {
     disk: Arc<dyn Disk>,
     measure: Measure,
     is_essential: fn(&str) -> bool,
     disk_bytes: i64,
     floor_bytes: i64,
-    /// Locked while the space is measured.
+    /// The reserve file. Its lock is also held while the free space is measured.
     reserve: Mutex<Reserve>,
-    /// The size of the reserve when it is whole. It only grows.
+    /// The target size of the reserve. It never decreases.
     reserve_bytes: AtomicI64,
     replicas: AtomicI64,
     /// The available space at the last measurement, plus `written_bytes` at that time.
@@ -67,8 +67,9 @@ pub struct Space {
 }
 
 impl Space {
-    /// Takes the reserve in a data directory. Without `floor_bytes`, the floor follows from the
-    /// disk's size. Topics for which `is_essential` holds are written below the floor, too.
+    /// Starts tracking a data directory's disk, and allocates the reserve there. Without
+    /// `floor_bytes`, the floor is derived from the disk's size. Topics for which `is_essential` is
+    /// true may be written even below the floor.
     ///
     /// Returns `None` if the floor is 0, or if the file system does not report its size.
     pub fn open(
@@ -112,7 +113,7 @@ impl Space {
         Some(Arc::new(space))
     }
 
-    /// The disk through which the broker must write.
+    /// The `Disk` wrapper through which the broker must write, so that its writes are counted.
     pub fn disk(self: &Arc<Self>) -> Arc<dyn Disk> {
         Arc::new(disk::GuardedDisk(Arc::clone(self)))
     }
@@ -126,7 +127,7 @@ impl Space {
         self.disk_bytes.unsigned_abs()
     }
 
-    /// How much can be written before the disk is at its floor.
+    /// The number of bytes that can be written before the free space reaches the floor.
     pub fn room_bytes(&self) -> u64 {
         u64::try_from(self.budget().available_bytes - self.floor_bytes).unwrap_or(0)
     }
@@ -152,14 +153,14 @@ impl Space {
         policy::segment_bytes_max(self.disk_bytes)
     }
 
-    /// Counts open replicas, with which the reserve grows.
+    /// Adjusts the number of open replicas, which determines the size of the reserve.
     pub(crate) fn count_replicas(&self, change: i64) {
         self.replicas.fetch_add(change, Ordering::Relaxed);
     }
 
     /// Claims space for a write, if the policy admits it. [`Self::release`] must follow.
     pub(crate) fn claim(&self, purpose: Purpose, bytes: i64) -> bool {
-        // The estimate counts overwrites and misses removals, so a measurement has the last word.
+        // Before refusing, measure and retry: the estimate counts overwrites and misses deletions.
         self.try_claim(purpose, bytes)
             || (!self.is_low() && {
                 self.update();
@@ -178,12 +179,12 @@ impl Space {
             .is_ok()
     }
 
-    /// Ends a claim: its bytes are written, or never will be.
+    /// Releases a claim whose bytes have been written, or never will be.
     pub(crate) fn release(&self, bytes: i64) {
         self.claimed_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Like [`Self::claim`], for a write that follows at once.
+    /// Whether a write that follows at once is admitted. Unlike [`Self::claim`], it holds no space.
     pub(crate) fn admits(&self, purpose: Purpose, bytes: i64) -> bool {
         let admits = self.claim(purpose, bytes);
         if admits {
@@ -223,18 +224,18 @@ impl Space {
         let mut reserve = self.reserve();
         let written_bytes = self.written_bytes.load(Ordering::Relaxed);
         let Ok(mut free_bytes) = (self.measure)().map(signed) else {
-            // The estimate stays in force, and writes report what is wrong with the disk.
+            // Keep the estimate. If the disk is faulty, the writes will report it.
             return;
         };
         let wanted = policy::reserve_bytes(self.floor_bytes, self.replicas.load(Ordering::Relaxed));
         let whole_bytes = wanted.max(self.reserve_bytes.fetch_max(wanted, Ordering::Relaxed));
-        // Some space stays free, or the next small write would have to take it back.
+        // Leave some space free, or the next small write would have to shrink the reserve again.
         let growth = (whole_bytes - reserve.bytes()).min(free_bytes - whole_bytes / 4);
         let growth = growth.min(GROWTH_BYTES_MAX);
         if growth > 0 {
             match reserve.grow(growth) {
                 Ok(()) => free_bytes -= growth,
-                // A quota does not show in the free space.
+                // Treat the disk as full, since an exceeded quota does not show in the free space.
                 Err(error) if is_full(&error) => free_bytes = 0,
                 Err(error) => logging::debug!(%error, "the disk's reserve could not be written"),
             }
@@ -260,8 +261,8 @@ impl Space {
         }
     }
 
-    /// Repeats an operation that the full disk refuses, with space from the reserve. `bytes` is
-    /// what it writes, or `None` if it must not use the reserve.
+    /// Runs an operation, and retries it with space from the reserve if the disk is full. `bytes`
+    /// is the size of its write, or `None` if it must not use the reserve.
     fn with_reserve<T>(
         &self,
         bytes: Option<i64>,
@@ -292,7 +293,7 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded)
 }
 
-/// Leaves room for sums, whatever a file system or a setting says.
+/// Converts a size to `i64`, capped at 2^60 so that sums of sizes cannot overflow.
 pub(crate) fn signed(bytes: u64) -> i64 {
     bytes.min(1 << 60).cast_signed()
 }

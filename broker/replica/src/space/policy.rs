@@ -1,4 +1,4 @@
-//! Decides who may still write as the free space shrinks. No I/O and no clock.
+//! Decides which writes are admitted as the free space shrinks. No I/O and no clock.
 //!
 //! ```text
 //! 2 floors       retention runs every second, and the journal gives its space back
@@ -9,27 +9,29 @@
 //! -reserve / 2   coordinators stop; the rest is for the metadata, Raft and removals
 //! ```
 //!
-//! The scale is the *available* space: the free space, less what the reserve lacks.
+//! These thresholds apply to the *available* space: the free space, less the bytes that are missing
+//! from the reserve.
 
 const MIB: i64 = 1 << 20;
 
-/// The default floor is this part of the disk, within the bounds below.
+/// The default floor is the disk's size divided by this, within the bounds below.
 const DISK_PARTS: i64 = 16;
-/// Twice the largest batch by default.
+/// The smallest default floor: twice the default maximum batch size.
 const FLOOR_BYTES_MIN: i64 = 2 * MIB;
-/// A large disk may be shared, and be in good use with a few hundred megabytes free.
+/// The largest default floor. A large disk may be shared, and run normally with only a few hundred
+/// megabytes free.
 const FLOOR_BYTES_MAX: i64 = 96 * MIB;
 
 const RESERVE_BYTES_MIN: i64 = MIB / 2;
 /// After a restart, each log may need a new block for its leader's first entry.
 const RESERVE_BYTES_PER_REPLICA: i64 = 4096;
 
-/// How short of space a broker is. The numbers travel between brokers.
+/// How short of disk space a broker is. The numeric values are sent between brokers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     #[default]
     Enough = 0,
-    /// Below the floor.
+    /// The available space is below the floor.
     Low = 1,
     /// Half of the reserve is used.
     Exhausted = 2,
@@ -54,15 +56,15 @@ pub(crate) enum Purpose {
     Replication,
     Compaction,
     NewReplica,
-    /// Offset commits, transaction markers and the like, which consumers need to go on.
+    /// Offset commits, transaction markers and the like, which consumers need to make progress.
     Coordination,
 }
 
-/// The space of a disk at one moment.
+/// A snapshot of a disk's space, from which admission is decided.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Budget {
     pub floor_bytes: i64,
-    /// The size of the reserve when it is whole.
+    /// The target size of the reserve.
     pub reserve_bytes: i64,
     pub available_bytes: i64,
     pub level: Level,
@@ -74,9 +76,11 @@ impl Budget {
         match purpose {
             // The last batch may cross the floor, so that all producers are refused together.
             Purpose::Records => self.next_level() == Level::Enough && left >= floor / 2,
-            // Followers go further than leaders, so that the last admitted batch commits.
+            // Followers have a lower limit than leaders, so that the last admitted batch can
+            // commit.
             Purpose::Replication => left >= floor / 3,
-            // Compaction's temporary copies must not be the reason why producers are refused.
+            // Keep compaction's temporary copies above the floor, so that they never block
+            // producers.
             Purpose::Compaction if self.level == Level::Enough => left >= floor,
             Purpose::Compaction | Purpose::NewReplica => left >= floor / 4,
             Purpose::Coordination => {
@@ -85,7 +89,8 @@ impl Budget {
         }
     }
 
-    /// The level that follows from the available space. The floor is left only with a margin.
+    /// The level for the current available space. Returning to `Enough` takes a margin above the
+    /// floor.
     pub fn next_level(&self) -> Level {
         let margin = match self.level {
             Level::Enough => 0,
@@ -98,7 +103,7 @@ impl Budget {
         }
     }
 
-    /// Whether the floor is near, or has been reached.
+    /// Whether less than twice the floor is available.
     pub fn is_tight(&self) -> bool {
         self.available_bytes / 2 < self.floor_bytes
     }
@@ -118,12 +123,13 @@ pub(super) fn reserve_bytes(floor_bytes: i64, replicas: i64) -> i64 {
     (RESERVE_BYTES_MIN + RESERVE_BYTES_PER_REPLICA * replicas).min(floor_bytes / 2)
 }
 
-/// Whether a reserve of this size is less than even a broker without replicas needs.
+/// Whether a reserve of `bytes` is too small even for a broker without replicas.
 pub(super) fn lacks_reserve(floor_bytes: i64, bytes: i64) -> bool {
     bytes < reserve_bytes(floor_bytes, 0)
 }
 
-/// Retention and compaction work on whole segments, so one segment must not fill the disk.
+/// The largest segment size for this disk. Retention and compaction work on whole segments, so a
+/// single one must not fill it.
 pub(super) fn segment_bytes_max(disk_bytes: i64) -> u64 {
     (disk_bytes / DISK_PARTS).max(MIB).unsigned_abs()
 }

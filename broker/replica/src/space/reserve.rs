@@ -1,5 +1,5 @@
-//! The reserve: a file that only takes up space, for the writes that a removal needs when another
-//! program has filled the disk. Its content means nothing, and earlier releases ignore it.
+//! The reserve: a ballast file that is shrunk to make room for the writes that deletions need when
+//! another program has filled the disk. Its content is meaningless, and earlier releases ignore it.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ const FILE_NAME: &str = "disk.reserve";
 pub(super) struct Reserve {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// `None` until the file could be created.
+    /// `None` until the file has been created.
     file: Option<Arc<dyn DiskFile>>,
     bytes: i64,
 }
@@ -34,7 +34,7 @@ impl Reserve {
         self.bytes
     }
 
-    /// Takes more space. After an error the reserve is as it was.
+    /// Extends the file by `bytes`. After an error, the reserve is unchanged.
     pub fn grow(&mut self, bytes: i64) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
@@ -47,7 +47,7 @@ impl Reserve {
         Ok(())
     }
 
-    /// Frees up to so many bytes. Returns whether it has freed any.
+    /// Shrinks the file by up to `bytes`. Returns whether any space was freed.
     pub fn shrink(&mut self, bytes: i64) -> bool {
         let left = (self.bytes - bytes).max(0);
         let file = self.file.as_ref().filter(|_| left < self.bytes);
@@ -59,7 +59,8 @@ impl Reserve {
     }
 }
 
-/// Zeros would take no space on a file system that compresses, or after `tar --sparse`.
+/// Pseudo-random filler. Zeros would take no space on a compressing file system, or after `tar
+/// --sparse`.
 fn noise(seed: u64, bytes: i64) -> Vec<u8> {
     let mut noise = vec![0; usize::try_from(bytes).unwrap_or(0)];
     let mut state = seed ^ 0x9e37_79b9_7f4a_7c15;

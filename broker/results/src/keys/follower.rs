@@ -1,4 +1,4 @@
-//! Keeps the index of a topic at the end of its logs.
+//! Keeps a topic's key index up to date with its logs.
 
 use std::io;
 use std::ops::Range;
@@ -25,10 +25,10 @@ use crate::topic::ResultTopic;
 const READ_BYTES_MAX: usize = 256 << 10;
 /// A request waits this long for the index to reach the end of the topic.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// After reading for longer, the ends of the logs are fetched again: compaction may have replaced
-/// records by later ones meanwhile. Work in the background takes turns of this length.
+/// If catching up takes longer than this, the log ends are fetched again, since compaction may have
+/// replaced records with later ones meanwhile. It is also the time slice of background indexing.
 const ROUND_TIME: Duration = Duration::from_millis(250);
-/// An index whose files fail twice in a row is not used for this long.
+/// An index is not used for this long after two consecutive file errors.
 const RETRY_BACKOFF: Duration = Duration::from_secs(60);
 /// The most rows and windows that one request gets from the index.
 const ENTRIES_MAX: usize = 65_536;
@@ -43,13 +43,13 @@ pub(super) struct Follower {
 
 struct State {
     index: Index,
-    /// False until an index from files has been compared with the logs.
+    /// False until an index that was loaded from disk has been verified against the logs.
     is_verified: bool,
     failed_at: Option<Instant>,
     unused_until: Instant,
 }
 
-/// Work on a blocking thread keeps it if its request is cancelled.
+/// An owned guard, so that work on a blocking thread keeps the lock if its request is cancelled.
 type Locked = OwnedMutexGuard<State>;
 
 impl Follower {
@@ -73,7 +73,7 @@ impl Follower {
         }
     }
 
-    /// Finds normalized keys among all records that are committed now. `None` if the caller must
+    /// Looks up normalized keys among all currently committed records. `None` if the caller must
     /// scan the log.
     pub async fn find(&self, keys: Vec<Vec<u8>>) -> Result<Option<Candidates>, ResultsError> {
         let (keys, deadline) = (Arc::new(keys), Instant::now() + WAIT_MAX);
@@ -100,8 +100,8 @@ impl Follower {
         }
     }
 
-    /// Reads on for a moment, so that requests find little to do. Returns true if more is left.
-    /// Requests report the errors of the logs.
+    /// Indexes new records for one time slice, so that requests have little catching up to do.
+    /// Returns true if more remain. Log errors are ignored here; requests report them.
     pub async fn maintain(self: Arc<Self>) -> bool {
         match self.caught_up(Instant::now() + ROUND_TIME).await {
             Ok(Some((mut state, _))) => {
@@ -116,7 +116,8 @@ impl Follower {
         }
     }
 
-    /// The index with this id serves until the new one has caught up.
+    /// Builds a new index from the logs. The old one, identified by `id`, serves requests until the
+    /// new one has caught up.
     async fn rebuild(self: Arc<Self>, id: (u64, u64)) {
         let new = Follower::new(&self.topic, &self.cluster, self.directory.clone());
         let building = async {
@@ -131,7 +132,8 @@ impl Follower {
         }
         let mut state = Arc::clone(&self.state).lock_owned().await;
         match built {
-            // Clearing the old index has deleted files of the new one.
+            // Discard the new index: the old one was cleared meanwhile, which deleted the new one's
+            // files.
             _ if state.index.id() != id => {}
             Ok(mut built) => {
                 built.index.note_built();
@@ -149,8 +151,8 @@ impl Follower {
         with_index(state, |it| it.remove_other_files()).await;
     }
 
-    /// The index at the end of the topic, and the start offset of each partition. `None` while its
-    /// files fail.
+    /// Brings the index up to the end of the topic, and returns it with each partition's start
+    /// offset. `None` while the index is unused after file errors.
     async fn caught_up(
         &self,
         deadline: Instant,
@@ -171,7 +173,7 @@ impl Follower {
                 }
             }
             if is_ahead(&state.index, &offsets) {
-                // Usually another request has read on meanwhile.
+                // Fetch the offsets again: usually another request has just indexed newer records.
                 offsets = self.offsets().await?;
             }
             if is_ahead(&state.index, &offsets) || !self.verify(&mut state, &offsets).await? {
@@ -194,7 +196,7 @@ impl Follower {
         }
     }
 
-    /// The committed offsets of each partition, as its leader has them.
+    /// The range of committed offsets of each partition, according to its leader.
     async fn offsets(&self) -> Result<Vec<Range<i64>>, ResultsError> {
         let positions = join_all(self.logs.iter().map(PartitionReader::positions)).await;
         let offsets = (0..).zip(positions).map(|(partition, positions)| {
@@ -204,8 +206,9 @@ impl Follower {
         offsets.collect()
     }
 
-    /// False if a restore or a recovery may have given the indexed offsets to other records. Two
-    /// logs with a batch of the same leader epoch at or after an offset are equal up to there.
+    /// Checks that the index matches the logs. False if a restore or a recovery may have reused the
+    /// indexed offsets for other records. Two logs with a batch of the same leader epoch at or
+    /// after an offset are equal up to there.
     async fn verify(
         &self,
         state: &mut State,
@@ -275,7 +278,7 @@ impl Follower {
         (state, Ok(has_read))
     }
 
-    /// Starts anew after a failure of the files.
+    /// Clears the index after a file error. After repeated errors, suspends it for `RETRY_BACKOFF`.
     async fn discard(&self, mut state: Locked, error: &io::Error) {
         let (topic, now) = (self.topic.name(), Instant::now());
         if (state.failed_at.replace(now)).is_some_and(|at| now < at + 2 * RETRY_BACKOFF) {

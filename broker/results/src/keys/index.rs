@@ -6,8 +6,8 @@
 //! <topic id>/<name>     a run
 //! ```
 //!
-//! The manifest says up to which offsets the runs go. The later entries are in memory, and are read
-//! from the log again after a restart. Methods that use files block.
+//! The manifest records the offsets that the runs cover. Later entries are only in memory, and are
+//! read from the log again after a restart. Methods that access files block.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -30,15 +30,16 @@ use super::runs::{Entries, Entry, RowId, Run, merge};
 use crate::ResultsError;
 use crate::topic::ResultTopic;
 
-/// Changes with the files, the hashes and the normalized form of keys.
+/// The index format version. Change it with the file layout, the hashes or the normalization of
+/// keys.
 const FORMAT: u32 = 1;
 const MANIFEST: &str = "manifest";
-/// The entries in memory become a run after so many records. They take up to 1 MiB.
+/// The in-memory entries are flushed to a run after this many records. They take up to 1 MiB.
 const UNSAVED_RECORDS_MAX: usize = if cfg!(test) { 7 } else { 16_384 };
-/// An index of fewer entries is never rebuilt for its size.
+/// An index with fewer entries than this is never rebuilt because of its growth.
 const REBUILT_ENTRIES_MIN: usize = if cfg!(test) { 30 } else { 250_000 };
 
-/// Why an index cannot answer.
+/// An error in reading the topic, or in accessing the index's files.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error(transparent)]
@@ -62,12 +63,12 @@ pub(super) struct Index {
 
 #[derive(Serialize, Deserialize)]
 struct Manifest {
-    /// See [`meaning`].
+    /// The settings with which the index was built; see [`meaning`].
     meaning: String,
     /// The secret of the hash, so that no producer can choose keys that collide.
     secret: (u64, u64),
     partitions: Vec<Progress>,
-    /// From the oldest on. Each is about twice as large as the next, or larger.
+    /// The runs, oldest first. Each is at least about twice as large as the next.
     runs: Vec<Run>,
     /// The number of entries when the index first reached the end of the topic.
     built_entries: Option<usize>,
@@ -77,14 +78,16 @@ struct Manifest {
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub next_offset: i64,
-    /// The last entry, and the leader epoch of its batch. They show whether a log is the same.
+    /// The last entry and the leader epoch of its batch, which verify that the log is still the
+    /// same.
     pub last: Option<(Entry, i32)>,
-    /// The offset after the last record that is no result, or whose key has other columns than its
-    /// value. Such a record may replace a row that the index has under another key.
+    /// The offset after the last irregular record: one that is not a result, or whose key columns
+    /// differ from those in its value. Such a record may replace a row that is indexed under
+    /// another key.
     pub irregular_end: i64,
 }
 
-/// Computes the rows of results.
+/// Computes the `RowId` of each result.
 struct Keys {
     reader: KeyReader,
     has_windows: bool,
@@ -94,7 +97,7 @@ struct Keys {
     group: String,
 }
 
-/// All that decides how a record of the topic is indexed.
+/// A fingerprint of all settings that determine how the topic's records are indexed.
 pub(super) fn meaning(topic: &ResultTopic) -> String {
     let (partitions, versions) = (topic.derived.partitions, &topic.derived.versions);
     let skips_groups = versions.has_recomputed && versions.has_changed_keys;
@@ -103,7 +106,8 @@ pub(super) fn meaning(topic: &ResultTopic) -> String {
 }
 
 impl Index {
-    /// An empty index that leaves the topic's files alone until it is [published](Index::publish).
+    /// Creates an empty index, which leaves the topic's existing files alone until it is
+    /// [published](Index::publish).
     pub fn new(topic: &Arc<ResultTopic>, cluster: &Arc<dyn JobCluster>, directory: &Path) -> Index {
         Index {
             reader: topic.reader(),
@@ -133,7 +137,7 @@ impl Index {
         }
     }
 
-    /// Continues from the topic's files, unless there are none or they are of another job.
+    /// Loads the index from the topic's files, unless there are none or they belong to another job.
     pub fn open(&mut self) -> io::Result<()> {
         match fs::read(self.directory.join(MANIFEST)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -143,7 +147,7 @@ impl Index {
                 let parts =
                     parts.filter(|(crc, rest)| **crc == crc32fast::hash(rest).to_le_bytes());
                 let (_, bytes) = parts.ok_or_else(|| io::Error::other("a checksum is wrong"))?;
-                // The rest of another format may be laid out differently.
+                // Compare `meaning` first, since the rest of the manifest may have another format.
                 if postcard::from_bytes::<&str>(bytes).is_ok_and(|it| it == self.manifest.meaning) {
                     self.manifest = postcard::from_bytes(bytes).map_err(io::Error::other)?;
                 }
@@ -157,14 +161,14 @@ impl Index {
         Ok(())
     }
 
-    /// Starts anew, without files.
+    /// Resets the index to empty, and deletes its files.
     pub fn clear(&mut self) {
         *self = Index::new(&self.topic, &self.cluster, &self.directory);
         self.is_published = true;
         self.remove_other_files();
     }
 
-    /// Takes the place of the topic's earlier index.
+    /// Saves this index as the topic's current one, and deletes the files of its predecessor.
     pub fn publish(&mut self) -> io::Result<()> {
         self.is_published = true;
         self.save()?;
@@ -172,7 +176,7 @@ impl Index {
         Ok(())
     }
 
-    /// Differs for each index that began empty.
+    /// An id that changes whenever the index is cleared or rebuilt.
     pub fn id(&self) -> (u64, u64) {
         self.manifest.secret
     }
@@ -181,7 +185,8 @@ impl Index {
         self.is_published
     }
 
-    /// The next call retries a failed deletion.
+    /// Deletes the files in the directory that do not belong to this index. The next call retries a
+    /// failed deletion.
     pub fn remove_other_files(&self) {
         let runs = &self.manifest.runs;
         let mut own = Vec::from_iter(runs.iter().map(|run| run.path(&self.directory)));
@@ -199,14 +204,14 @@ impl Index {
         &self.manifest.partitions
     }
 
-    /// Call this when the index has reached the end of its topic.
+    /// Records the index's size when it first reaches the end of its topic. Later calls do nothing.
     pub fn note_built(&mut self) {
         let entries = self.manifest.runs.iter().map(|run| run.entries).sum();
         self.manifest.built_entries.get_or_insert(entries);
     }
 
-    /// True once for each time that the index has doubled. It does not see which records compaction
-    /// and retention remove, so only a rebuild drops their entries.
+    /// Whether the index should be rebuilt: true once each time its size has doubled. Only a
+    /// rebuild drops the entries of records that compaction and retention have removed.
     pub fn take_rebuild(&mut self) -> bool {
         let entries = self.manifest.runs.first().map_or(0, |run| run.entries);
         let built = self.manifest.built_entries.as_mut();
@@ -214,7 +219,7 @@ impl Index {
         built.map(|built| *built = entries).is_some()
     }
 
-    /// Adds the records at these offsets.
+    /// Indexes the records of `slices`, which cover `offsets`.
     pub fn add(
         &mut self,
         partition: i32,
@@ -244,7 +249,8 @@ impl Index {
         Ok(())
     }
 
-    /// Also returns whether all records are regular; see [`Progress::irregular_end`].
+    /// The index entries for the records of `piece`, and whether all of them are regular; see
+    /// [`Progress::irregular_end`].
     pub fn entries_of(
         &mut self,
         partition: i32,
@@ -282,7 +288,7 @@ impl Index {
         }
     }
 
-    /// Merges the entries in memory with the runs that are not much larger.
+    /// Writes the in-memory entries to a new run, merged with the runs that are not much larger.
     fn save(&mut self) -> io::Result<()> {
         if self.cluster.is_low_on_space() {
             return Err(io::Error::other("the disk is low on space"));
@@ -323,7 +329,7 @@ impl Index {
     }
 }
 
-/// The entries with the keys from `first` to `last`. The runs begin with the newest.
+/// The merged entries whose key hashes are in `first..=last`. `runs` must be ordered newest first.
 fn read<'e>(
     recent: &'e BTreeMap<RowId, i64>,
     mut runs: impl Iterator<Item = &'e Run>,
@@ -343,10 +349,10 @@ fn read<'e>(
 }
 
 impl Keys {
-    /// Also returns whether the record's key agrees with its value.
+    /// The id of a result's row, and whether the record's key agrees with its value.
     ///
     /// Listings identify a row by its group and window, and queries by its record's key and
-    /// timestamp. Records are of one row here only if they are for both.
+    /// timestamp. Two records get the same id only if they are the same row by both definitions.
     fn row_of(
         &mut self,
         secret: (u64, u64),
@@ -364,7 +370,7 @@ impl Keys {
             true => (result.window_end, result.window_end.wrapping_sub(timestamp)),
             false => (0, 0),
         };
-        // A session also replaces those that end within it.
+        // Include a session's start, since a session also replaces those that end within it.
         let start = result.window_start.filter(|_| self.has_sessions);
         let parts: [&[u8]; 4] = [
             result.key.unwrap_or_default(),
@@ -382,7 +388,7 @@ impl Keys {
     }
 }
 
-// Unlike its successor in the standard library, this hasher has a specified algorithm.
+// The deprecated `SipHasher` is used because, unlike its successor, it has a specified algorithm.
 #[allow(deprecated)]
 fn hash(secret: (u64, u64), parts: &[&[u8]]) -> u64 {
     let mut hasher = std::hash::SipHasher::new_with_keys(secret.0, secret.1);

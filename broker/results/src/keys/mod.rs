@@ -1,12 +1,12 @@
 //! Reads the rows of a table, or the windows of a job with `key: group`, by their keys.
 //!
-//! A broker that is asked for a key builds an `index` from the keys of that topic to offsets, and
-//! keeps it on disk. Offsets are the same on all replicas, so it depends neither on the leader nor
-//! on a local replica. Each request first has the `follower` add the new records.
+//! On the first request for a key, a broker builds an `index` from the topic's keys to offsets, and
+//! keeps it on disk. Offsets are the same on all replicas, so the index depends neither on the
+//! leader nor on a local replica. Each request first has the `follower` add the new records.
 //!
-//! The index only names candidates. Their `records` come from the log and pass the request's own
-//! filter, so a collision of hashes costs only time, and a record that compaction or retention has
-//! removed is not served.
+//! The index only yields candidates. Their `records` are read from the log and checked against the
+//! request's filter, so a hash collision costs only time, and a record that compaction or retention
+//! has removed is not served.
 
 mod follower;
 mod index;
@@ -36,13 +36,13 @@ use follower::Follower;
 use index::meaning;
 pub(crate) use records::{Candidates, Next};
 
-/// The most keys of one request. Its values of several columns count in all combinations.
+/// The most keys in one request. With several key columns, every combination of values counts.
 const KEYS_MAX: usize = 256;
-/// With more open indexes, the least recently used is closed. Its files stay.
+/// The most open indexes. Beyond that, the least recently used is closed, but its files are kept.
 const OPEN_MAX: usize = 64;
 /// An index is closed after this time without a request.
 const CLOSE_AFTER: Duration = Duration::from_secs(600);
-/// How often an open index reads new records by itself.
+/// How often an open index reads new records in the background.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// The most bytes of records for one query.
@@ -51,25 +51,25 @@ const QUERY_BYTES_MAX: usize = 1 << 20;
 /// The indexes of a broker.
 #[derive(Default)]
 pub(crate) struct Indexes {
-    /// Without it, there are no indexes.
+    /// The directory of the indexes. Until it is set, indexes are disabled.
     directory: OnceLock<PathBuf>,
-    /// By topic, each with the time of the last request.
+    /// The open indexes by topic id, each with the time of its last request.
     open: Mutex<HashMap<Uuid, (Arc<Follower>, Instant)>>,
 }
 
-/// What a query reads of a partition.
+/// The records of one partition that a query by key has found.
 #[derive(Debug)]
 pub struct KeyedRecords {
-    /// The records are the last of their keys among these offsets.
+    /// The offsets that were searched. Each record is the last of its key in this range.
     pub offsets: Range<i64>,
-    /// Each has one record. They are in the order of the log.
+    /// One batch for each record, in log order.
     pub batches: Vec<Bytes>,
 }
 
 impl Results {
-    /// For each partition, the last record of each key whose columns may be equal to these values
-    /// in SQL, and of each of its windows. A table's tombstones are left out. `None` if the query
-    /// must scan the topic.
+    /// For each partition, the last record of each key whose columns may equal the filter's values
+    /// in SQL, and of each of that key's windows. A table's tombstones are omitted. `None` if the
+    /// query must scan the topic.
     pub async fn records_by_key(
         &self,
         topic: &Arc<ResultTopic>,
@@ -91,7 +91,8 @@ impl Results {
         let (mut partitions, mut bytes) = (Vec::from_iter(partitions), 0);
         loop {
             match candidates.next().await? {
-                // It could only delete the row of a key that has moved to another partition.
+                // Skip a table's tombstone. It could only delete the row of a key that has moved to
+                // another partition.
                 Next::Record(_, batch) if topic.is_table() && is_tombstone(&batch) => {}
                 Next::Record(partition, batch) if bytes + batch.len() <= QUERY_BYTES_MAX => {
                     bytes += batch.len();
@@ -110,8 +111,9 @@ impl Results {
         Ok(Some(partitions))
     }
 
-    /// `None` if the caller must scan the log, as for a filter that lacks a column of the key. The
-    /// filter has positions in [`ResultTopic::key_columns`].
+    /// Looks up the filter's keys in the topic's index. `None` if the caller must scan the log, as
+    /// when the filter lacks a key column. The filter's positions refer to
+    /// [`ResultTopic::key_columns`].
     pub(crate) async fn candidates(
         &self,
         topic: &Arc<ResultTopic>,
@@ -151,8 +153,8 @@ fn normalized_keys(columns: usize, filter: &GroupFilter) -> Option<Vec<Vec<u8>>>
 }
 
 impl Indexes {
-    /// Keeps indexes in this directory from now on. The future deletes those of deleted topics, and
-    /// all while the disk is low on space.
+    /// Enables indexes in this directory. The returned future periodically deletes those of deleted
+    /// topics, and all of them while the disk is low on space.
     pub fn keep_in(
         &self,
         directory: PathBuf,
@@ -164,7 +166,8 @@ impl Indexes {
                 sleep(SWEEP_INTERVAL).await;
                 let (directory, cluster) = (directory.clone(), Arc::clone(&cluster));
                 let sweeping = blocking(move || {
-                    // The index of a topic that is created after this listing is not in it.
+                    // List the directory before the topics, so that a newly created topic's index
+                    // is not deleted.
                     let stored =
                         Vec::from_iter(fs::read_dir(directory).into_iter().flatten().flatten());
                     let mut topics = cluster.derived_topics();

@@ -18,16 +18,16 @@ use crate::topic::ResultTopic;
 /// The most records that one request reads by their offsets.
 const READS_MAX: usize = 16_384;
 
-/// The last record of each row and window that may have one of some keys.
+/// Reads the last record of each row and window that the index has matched to the requested keys.
 pub(crate) struct Candidates {
     topic: Arc<ResultTopic>,
     logs: Arc<[PartitionReader]>,
-    /// The next one is the last.
+    /// The entries still to read, in reverse order.
     entries: Vec<Entry>,
-    /// By row without its window: an offset whose record is gone.
+    /// For each row, ignoring its window: an offset whose record was found to be removed.
     removed: HashMap<(u64, i32, u32), i64>,
     reads: usize,
-    /// By partition: the offsets that the index has covered.
+    /// For each partition, the offsets that the index covers.
     pub offsets: Vec<Range<i64>>,
     /// False if a record with another key in its value may replace one of the candidates.
     pub are_regular: bool,
@@ -38,7 +38,7 @@ pub(crate) enum Next {
     /// A partition, and a batch with one record.
     Record(i32, Bytes),
     End,
-    /// The caller must scan the log instead.
+    /// There are too many records to read by offset, so the caller must scan the log.
     TooMany,
 }
 
@@ -65,8 +65,8 @@ impl Candidates {
         }
     }
 
-    /// Keeps the windows that end after one time and up to another. Without this call, the newest
-    /// comes first.
+    /// Keeps only the windows that end after `after_ms` and at or before `until_ms`, and sets their
+    /// order. Without this call, the newest comes first.
     pub fn select_windows(&mut self, after_ms: i64, until_ms: i64, order: Order) {
         (self.entries).retain(|(id, _)| id.window_end > after_ms && id.window_end <= until_ms);
         if order == Order::OldestFirst {
@@ -74,7 +74,7 @@ impl Candidates {
         }
     }
 
-    /// Drops the windows that come after this one.
+    /// Drops the windows that follow `window_end` in `order`.
     pub fn end_with(&mut self, window_end: i64, order: Order) {
         let dropped = self.entries.partition_point(|(id, _)| match order {
             Order::NewestFirst => id.window_end < window_end,
@@ -91,7 +91,8 @@ impl Candidates {
                 row,
                 ..
             } = id;
-            // Compaction and retention remove the records of a key from the oldest on.
+            // Skip offsets below one known to be removed: compaction and retention remove a key's
+            // records oldest first.
             let removed = self.removed.entry((key, partition, row)).or_insert(-1);
             let log = self.logs.get(partition as usize);
             let Some(log) = log.filter(|_| offset > *removed) else {
@@ -111,8 +112,8 @@ impl Candidates {
     }
 }
 
-/// The leader epoch of the first batch from this offset on, and the record at the offset as a batch
-/// of its own, if it still exists.
+/// Returns the leader epoch of the first batch at or after `offset`, and the record at `offset` as
+/// a batch of its own, if it still exists.
 pub(super) async fn read_record(
     log: &PartitionReader,
     offset: i64,
@@ -121,7 +122,7 @@ pub(super) async fn read_record(
         Err(LogError::OutOfRange { start_offset, .. }) if offset < start_offset => return Ok(None),
         read => read?,
     };
-    // Batches that are in memory are read without a pause.
+    // Let other tasks run, since reads from memory never yield.
     tokio::task::consume_budget().await;
     for batch in chunk.slices.into_iter().flat_map(BatchIter::new) {
         let (header, batch) = batch.map_err(LogError::of_batch)?;
@@ -137,7 +138,8 @@ pub(super) async fn read_record(
     Ok(None)
 }
 
-/// Nothing is decoded of the other records, of which a batch may have thousands.
+/// Extracts the record at `offset` as a batch of its own. The batch's other records, which may be
+/// thousands, are not decoded.
 fn record_in(batch: &Bytes, offset: i64) -> Result<Option<Bytes>, ReadError> {
     for piece in Pieces::open(batch, Wait::Never)? {
         let piece = piece?;

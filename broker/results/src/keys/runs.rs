@@ -19,18 +19,20 @@ use uuid::Uuid;
 
 const ENTRY_BYTES: usize = 32;
 const BLOCK_ENTRIES_MIN: usize = if cfg!(test) { 3 } else { 128 };
-/// A larger run has larger blocks, so that its description takes at most 64 KiB.
+/// The most blocks in a run. Larger runs use larger blocks, so that a run's manifest entry takes at
+/// most 64 KiB.
 const BLOCKS_MAX: usize = 4_096;
 
-/// What a later record replaces.
+/// The identity of a row. A later record with the same id replaces an earlier one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct RowId {
     /// The hash of the normalized key columns.
     pub key: u64,
     pub partition: i32,
-    /// Tells apart the few rows with that hash, such as those of `7` and `"7"`.
+    /// A second hash, which distinguishes the few rows with the same `key`, such as those of `7`
+    /// and `"7"`.
     pub row: u32,
-    /// 0 in a table.
+    /// The end of the row's window; 0 in a table.
     pub window_end: i64,
 }
 
@@ -84,7 +86,7 @@ impl Run {
         directory.join(&self.name)
     }
 
-    /// The entries whose keys are from `first` to `last`.
+    /// Reads the entries whose key hashes are in `first..=last`.
     pub fn read(&self, directory: &Path, first: u64, last: u64) -> io::Result<Entries<'_>> {
         let file = File::open(self.path(directory))?;
         let start = self.blocks.partition_point(|it| it.0 < first);

@@ -1,7 +1,7 @@
-//! The data of a dashboard's chart: several columns, groups that are combined, and an earlier
-//! period to compare with.
+//! Computes the data of a dashboard panel: several columns, combined groups, and an earlier period
+//! to compare with.
 //!
-//! A [`Panel`] is a chart that fits its topic, so only columns with a recipe are combined.
+//! A [`Panel`] has been validated against its topic, so only columns with a recipe are combined.
 //! Groups are combined window by window, before the largest are chosen and before windows are
 //! merged into steps. A value that would lack some of its results is null.
 
@@ -40,11 +40,11 @@ const VALUES_MAX: usize = 1_000;
 
 #[derive(Debug, Serialize)]
 pub struct PanelData {
-    /// For a line chart, and for the trend of a single figure: one for each column.
+    /// One series per column, for a line chart or for the trend of a single figure.
     series: Vec<Series>,
-    /// For all types but lines.
+    /// The summary of the whole range, for all chart types except lines.
     summary: Option<Summary>,
-    /// True if a group of the panel may stand for several groups of the topic.
+    /// True if a group of the panel may combine several groups of the topic.
     is_combined: bool,
     /// True if the job leaves out groups by HAVING, so that combined values lack them.
     has_having: bool,
@@ -56,7 +56,7 @@ pub struct PanelData {
     incomplete: Incomplete,
     watermark: Option<i64>,
     is_quiet: bool,
-    /// The shown groups, in order.
+    /// The keys of the groups that are shown, in order.
     #[serde(skip)]
     keys: Vec<Vec<String>>,
 }
@@ -77,15 +77,15 @@ pub struct VariableValues {
     has_more: bool,
 }
 
-/// The groups of a topic that one group of a panel stands for.
+/// The topic's groups that are combined into one group of a panel.
 type Members<'c> = Vec<&'c Group>;
-/// The groups of a panel. The key has the labels of the kept columns, or the one name of a group
-/// that is not combined.
+/// The groups of a panel, keyed by the labels of the columns that they are grouped by, or by the
+/// group's name if groups are not combined.
 type Selection<'c> = BTreeMap<Vec<&'c str>, Members<'c>>;
 
 impl Results {
-    /// Answers a query for all columns of the panel. `expired_until` is the time up to which
-    /// a partition that has no results left may have lost some.
+    /// Computes the data for all columns of the panel. `expired_until` is the time up to which
+    /// retention may have deleted the results of a partition that is now empty.
     pub async fn panel(
         &self,
         panel: &Panel,
@@ -95,7 +95,7 @@ impl Results {
         let (topic, now_ms) = (&panel.topic, query.now_ms);
         let mut query = query.clone();
         if topic.is_table() && panel.kind != ChartType::Line {
-            // Compaction removes earlier rows, so only the current ones are known to be complete.
+            // Query only the current rows, since compaction may have removed earlier ones.
             (query.from, query.to) = (now_ms, now_ms);
         }
         let expired = panel.needs_history().then_some(expired_until);
@@ -109,7 +109,7 @@ impl Results {
         let Some(shift_ms) = panel.compare_ms.filter(|_| !data.keys.is_empty()) else {
             return Ok(data);
         };
-        // The shift is rounded to whole windows.
+        // Read one extra window on each side, since the shift is rounded to whole windows.
         let margin_ms = topic.step_ms(query.from).unwrap_or(0);
         let after_ms = after_ms.saturating_sub(shift_ms).saturating_sub(margin_ms);
         let until_ms = until_ms.saturating_sub(shift_ms).saturating_add(margin_ms);
@@ -121,7 +121,7 @@ impl Results {
         (self.read_with_history(topic, (after_ms, until_ms), now_ms, expired, earlier)).await
     }
 
-    /// Adds the values that a group column has in the time and the groups of a chart.
+    /// Adds to `found` the values of a group column within the query's time range and group filter.
     pub async fn collect_values(
         &self,
         topic: &Arc<ResultTopic>,
@@ -201,7 +201,7 @@ impl Panel {
             let totals = self.totals(contents, &lines, query, closed_until, history);
             (series.iter_mut().zip(totals)).for_each(|(it, totals)| it.totals = totals);
         }
-        // The trend of a figure must be of the same group, and may have none.
+        // Omit a figure's trend unless it is for the same group as the figure.
         if keys == data.keys {
             data.series = series;
         }
@@ -218,7 +218,7 @@ impl Panel {
         is_total && has_zeros && shows_silence(contents, query, history)
     }
 
-    /// Adds the values of the earlier period, which `contents` has.
+    /// Adds the values of the earlier period, whose results are in `contents`, to `data`.
     fn compare(
         &self,
         data: &mut PanelData,
@@ -228,7 +228,8 @@ impl Panel {
     ) {
         let selection = self.select(contents, query);
         let members = members_of(&selection, &data.keys);
-        // A group that did not fit would pass for one without records.
+        // If groups did not fit into memory, treat all values as unknown: a missing group would
+        // look like one without records.
         let known_after = match contents.lacks_groups {
             true => i64::MAX,
             false => history.known_after(contents),
@@ -257,10 +258,11 @@ impl Panel {
         selection
     }
 
-    /// The last moment of the windows whose results are all there.
+    /// The time up to which the results of all windows have arrived, as their last millisecond.
     fn closed_until(&self, contents: &Contents, now_ms: i64) -> i64 {
         match contents.progress {
-            // The result of one group does not mean that those of the others have arrived.
+            // Use the job's progress: one group's result does not imply that the others' have
+            // arrived.
             Some(progress) if self.by.is_some() || self.kind != ChartType::Line => {
                 progress.reported
             }
@@ -271,7 +273,7 @@ impl Panel {
         }
     }
 
-    /// The kept group columns of a group of the panel.
+    /// The names and values of the columns by which a panel's group is grouped.
     fn labels(&self, members: &[&Group]) -> IndexMap<String, String> {
         let names: Vec<&str> = self.topic.group_columns().collect();
         let kept = (self.by.clone()).unwrap_or_else(|| (0..names.len()).collect());
@@ -282,8 +284,8 @@ impl Panel {
         labels.collect()
     }
 
-    /// The time that corresponds to the end of a window in the earlier period: the nearest end of a
-    /// window, since calendar windows differ in length.
+    /// Maps a window end to the earlier period. The result is rounded to the nearest window end,
+    /// since calendar windows differ in length.
     fn earlier(&self, end_ms: i64) -> i64 {
         let shifted = end_ms.saturating_sub(self.compare_ms.unwrap_or(0));
         let half = self.topic.step_ms(shifted).map(|step| step - step / 2);

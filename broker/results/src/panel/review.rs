@@ -18,10 +18,10 @@ use uuid::Uuid;
 use super::shape::{Panel, PanelOptions};
 use crate::topic::ResultTopic;
 
-/// The time range with which the web UI opens.
+/// The web UI's default time range.
 const RANGE_DEFAULT_MS: i64 = 900_000;
 
-/// What a review needs to know of a topic.
+/// A topic and its retention, against which a [`Review`] checks charts.
 #[derive(Debug, Clone)]
 pub struct ChartedTopic {
     topic: Arc<ResultTopic>,
@@ -29,7 +29,7 @@ pub struct ChartedTopic {
 }
 
 impl ChartedTopic {
-    /// `retention_ms` is `None` if it is unlimited or unknown.
+    /// `retention_ms` is `None` if the topic's retention is unlimited or unknown.
     pub fn new(topic: Arc<ResultTopic>, retention_ms: Option<i64>) -> ChartedTopic {
         ChartedTopic {
             topic,
@@ -37,9 +37,9 @@ impl ChartedTopic {
         }
     }
 
-    /// The topic as it will be once the job is applied. `retention_ms` counts unless the job has
-    /// that setting. `None` if the job has no results to chart, or if their key and time may
-    /// depend on a topic that `find` does not know.
+    /// Returns the topic that `job` will have once it is applied. The job's `retention.ms`
+    /// overrides `retention_ms`. Returns `None` if the job has no results to chart, or if their key
+    /// and time may depend on a source that `find` reports as missing.
     pub fn declared(
         job: &Declaration,
         find: impl Fn(&str) -> SourceTopic,
@@ -76,13 +76,14 @@ impl ChartedTopic {
 
 #[derive(Debug, Default)]
 pub struct Review {
-    /// The dashboard must be refused if there are any.
+    /// If there are any errors, the dashboard must be rejected.
     pub errors: Vec<Diagnostic>,
     pub warnings: Vec<String>,
 }
 
 impl Review {
-    /// Charts whose topic `find` does not know are not checked. `file` names the text in errors.
+    /// Checks a dashboard, skipping the charts whose topic `find` does not return. `file` is the
+    /// file name to show in errors.
     pub fn of(
         dashboard: &Dashboard,
         file: &str,
@@ -102,7 +103,7 @@ impl Review {
                     let warnings = warnings.iter().map(|it| format!("chart {number}: {it}"));
                     review.warnings.extend(warnings);
                 }
-                // Earlier releases stored such charts unchecked.
+                // Only warn, because earlier releases stored such charts without checking them.
                 Err(reason) if has_only_first_fields(chart) => {
                     review.warnings.push(format!("chart {number}: {reason}"));
                 }
@@ -136,7 +137,7 @@ fn has_only_first_fields(chart: &DashboardChart) -> bool {
     chart.kind == ChartType::Line && chart.columns.is_empty() && !has_options
 }
 
-/// Returns the warnings of a chart that fits its topic.
+/// Checks a chart against its topic. Returns its warnings, or the reason why it is invalid.
 fn check(
     chart: &DashboardChart,
     is_stacked: bool,

@@ -20,21 +20,22 @@ pub(super) struct Series {
     pub chart: Chart,
     /// A label for the values, if they may differ from the query over each step's records.
     pub caveat: Option<&'static str>,
-    /// For each group, the earlier value of each of [`Chart::starts`]. Empty without a comparison.
+    /// For each group, the comparison period's value for each of [`Chart::starts`]. Empty without a
+    /// comparison.
     pub previous: Vec<Vec<Number>>,
-    /// Of a line chart: each group's value for the whole time range.
+    /// For a line chart: each group's value over the whole time range.
     pub totals: Option<Totals>,
-    /// The start and the end of each closed and open value. Empty if the chart's `step` and
-    /// `window` tell them, which they do not for cumulative and calendar windows.
+    /// The start and end time of each closed and open value. Empty if these follow from the chart's
+    /// `step` and `window`, which is not the case for cumulative and calendar windows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub periods: Vec<(i64, i64)>,
-    /// The end of each of [`Chart::starts`].
+    /// The end time of each step in [`Chart::starts`].
     #[serde(skip)]
     pub ends: Vec<i64>,
 }
 
 impl Panel {
-    /// Also returns the keys of the shown groups.
+    /// Returns a [`Series`] for each column, and the keys of the shown groups.
     pub(super) fn series(
         &self,
         contents: &Contents,
@@ -81,7 +82,8 @@ impl Panel {
             let mut chart = draw(topic, contents, query, &steps, measure, history, lines);
             chart.more = more;
             if self.by.is_some() {
-                // Retention deletes in each partition by itself, so older totals may lack groups.
+                // Blank out the oldest totals. Retention deletes from each partition independently,
+                // so they may lack groups.
                 let is_partial = |start: &i64| history.has_lost_from(topic, *start);
                 let partial = chart.starts.partition_point(is_partial);
                 for (group, (_, _, members)) in chart.groups.iter_mut().zip(&ranked) {
@@ -130,7 +132,8 @@ impl Panel {
         }
     }
 
-    /// Moves the steps of the series back, so that each has as many windows as its counterpart.
+    /// Fills `series.previous` with the comparison period's values. It shifts the steps of the
+    /// series back in time, so that each has as many windows as its counterpart.
     pub(super) fn compare_series(
         &self,
         series: &mut Series,

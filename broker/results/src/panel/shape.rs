@@ -1,4 +1,4 @@
-//! Decides whether a chart fits its topic, and how each of its columns is combined.
+//! Validates a chart against its topic, and decides how each of its columns is combined.
 
 use std::sync::Arc;
 
@@ -7,13 +7,13 @@ use streamgauge_logical_plan::declaration::{ChartReduce, ChartType};
 use crate::measure::Measure;
 use crate::topic::{ResultTopic, drawn_columns};
 
-/// The most columns of a panel.
+/// The maximum number of columns in a panel.
 const COLUMNS_MAX: usize = 10;
 const COMPARE_MS_MAX: i64 = 366_000 * 86_400_000;
 /// The group column by which ROLLUP, CUBE and GROUPING SETS number their sets.
 const GROUPING_SET: &str = "$set";
 
-/// What a chart asks of its topic. The fields are those of a dashboard's chart.
+/// The options of a chart, with the same meanings as in a dashboard's definition.
 #[derive(Debug, Clone, Default)]
 pub struct PanelOptions {
     pub kind: ChartType,
@@ -23,12 +23,12 @@ pub struct PanelOptions {
     pub reduce: ChartReduce,
 }
 
-/// A chart that fits its topic.
+/// A chart that has been validated against its topic.
 #[derive(Debug, Clone)]
 pub struct Panel {
     pub(super) topic: Arc<ResultTopic>,
     pub(super) kind: ChartType,
-    /// At least one.
+    /// Never empty.
     pub(super) columns: Vec<PanelColumn>,
     /// The positions of the kept group columns. `None` if no groups are combined.
     pub(super) by: Option<Vec<usize>>,
@@ -39,14 +39,14 @@ pub struct Panel {
 pub(super) struct PanelColumn {
     pub name: String,
     pub measure: Measure,
-    /// True if a summary has the last window instead of the time range.
+    /// True if a summary shows the last window's value, not one over the whole time range.
     pub takes_last: bool,
-    /// True for an `increase` that misses the steps between windows.
+    /// True for an `increase` that omits the counter's growth between windows.
     pub misses_steps: bool,
 }
 
 impl Panel {
-    /// The error says why the chart does not fit, and what to do.
+    /// Validates a chart against its topic. An error explains the problem and how to fix it.
     pub fn new(topic: Arc<ResultTopic>, options: &PanelOptions) -> Result<Panel, String> {
         let name = topic.name();
         if !topic.has_series() {
@@ -76,7 +76,7 @@ impl Panel {
         self.columns.first().map_or(0, |column| column.measure.at)
     }
 
-    /// The number of groups to show, unless the chart says otherwise.
+    /// The number of groups to show if the chart sets none.
     pub fn groups_default(&self) -> usize {
         match self.kind {
             ChartType::Table | ChartType::Bars => 10,
@@ -84,7 +84,7 @@ impl Panel {
         }
     }
 
-    /// True if the values depend on since when the topic has all its results.
+    /// True if the values depend on the time from which the topic's results are complete.
     pub(super) fn needs_history(&self) -> bool {
         let is_plain =
             self.kind == ChartType::Line && self.by.is_none() && self.compare_ms.is_none();
@@ -93,7 +93,7 @@ impl Panel {
     }
 }
 
-/// `None` if all group columns are kept.
+/// The positions of the group columns that the chart keeps; `None` if it keeps all.
 fn kept_columns(topic: &ResultTopic, options: &PanelOptions) -> Result<Option<Vec<usize>>, String> {
     let names: &[String] = match &options.by {
         Some(by) => by,
@@ -225,7 +225,7 @@ fn check_comparison(topic: &ResultTopic, compare_ms: i64) -> Result<(), String> 
     if compare_ms > COMPARE_MS_MAX {
         return Err("compare is longer than a thousand years".to_owned());
     }
-    // Calendar windows differ in length, by up to a tenth.
+    // Allow a tenth of tolerance, since calendar windows differ in length by up to that.
     let step_ms = topic.step_ms(0).unwrap_or(1);
     if compare_ms < step_ms - step_ms / 10 {
         return Err(format!(

@@ -1,9 +1,9 @@
 //! One value for each group and column of a panel: for figures, tables and bars.
 //!
-//! A value covers the closed windows that end in the time range if the column has a recipe
-//! over time, and otherwise the last of them. Open windows would make it jump, and could not be
-//! compared with closed ones. Only if no closed window ends in the range, it is that of the open
-//! window, or of the last one before the range.
+//! If a column can be combined over windows, its value covers the closed windows that end in the
+//! time range. Otherwise it is the value of the last of them. Open windows are excluded, because
+//! they would make the value jump, and cannot be compared with closed ones. Only if no closed
+//! window ends in the range is the open window used, or else the last window before the range.
 
 use indexmap::IndexMap;
 use serde::Serialize;
@@ -21,13 +21,13 @@ use crate::watched::Contents;
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {
     pub columns: Vec<SummaryColumn>,
-    /// The largest in the first column come first.
+    /// Sorted by the first column, in descending order.
     pub groups: Vec<SummaryGroup>,
     /// The number of groups that are not shown.
     pub more: usize,
-    /// True if the values are those of a window that may still change.
+    /// True if the values come from an open window, so they may still change.
     pub is_open: bool,
-    /// True if the results begin later than the time range.
+    /// True if the topic's results begin after the start of the time range.
     pub is_partial: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Summary {
 pub(super) struct SummaryColumn {
     pub column: String,
     pub merged: Merge,
-    /// Why the values may differ from the query over the records of this period.
+    /// Why the values may differ from running the query over this period's records.
     pub caveat: Option<&'static str>,
     /// The start of the first window and the end of the last one. Null for a table, and if there is
     /// no window.
@@ -49,9 +49,9 @@ pub(super) struct SummaryColumn {
 pub(super) struct SummaryGroup {
     pub name: String,
     pub labels: IndexMap<String, String>,
-    /// One for each column.
+    /// The group's value for each column.
     pub values: Vec<Number>,
-    /// The same for the earlier period. Empty without a comparison.
+    /// The group's value for each column in the comparison period. Empty without a comparison.
     pub previous: Vec<Number>,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct SummaryGroup {
 pub(super) struct Totals {
     #[serde(flatten)]
     column: SummaryColumn,
-    /// One for each line.
+    /// The total of each line.
     values: Vec<Number>,
 }
 
@@ -72,7 +72,7 @@ struct Ends {
 }
 
 impl Panel {
-    /// Also returns the keys of the shown groups.
+    /// Returns the panel's summary, and the keys of the shown groups.
     pub(super) fn summary(
         &self,
         contents: &Contents,
@@ -126,7 +126,8 @@ impl Panel {
         (summary, keys)
     }
 
-    /// For each column; `None` if its results determine no value for the time range.
+    /// Returns each column's totals over the time range, for the legend. An entry is `None` if the
+    /// column's results do not determine such a value.
     pub(super) fn totals(
         &self,
         contents: &Contents,
@@ -168,7 +169,7 @@ impl Panel {
         }
     }
 
-    /// The windows of the time range; see the top of this file. `None` for a table.
+    /// The windows to summarise, chosen as the module comment describes. `None` for a table.
     fn ends(
         &self,
         contents: &Contents,
@@ -187,7 +188,8 @@ impl Panel {
         let Some(step_ms) = self.topic.step_ms(query.from) else {
             return (first <= until).then_some(Ends { first, last: until });
         };
-        // A job may be any time behind. Only the last window before the range is of interest.
+        // Find the last closed window. The job may lag by any amount, but of the windows before the
+        // range only the last one matters.
         let mut last = None;
         let before = until.max(query.from);
         let mut time = before.saturating_sub(step_ms.saturating_mul(2));
@@ -213,7 +215,7 @@ impl Panel {
     fn summary_column(&self, column: &PanelColumn, ends: Option<Ends>) -> SummaryColumn {
         let windows = &self.topic.plan.window;
         let ends = ends.map(|Ends { first, last }| {
-            // Each group has its own last session.
+            // Keep the whole range for sessions, since each group has its own last session.
             let is_regular = self.topic.step_ms(last).is_some();
             let takes_last = column.takes_last && is_regular;
             let first = if takes_last { last } else { first };

@@ -9,13 +9,14 @@ use crate::{FORGET_AFTER, Key, NoSeries, Reader, Results, lock};
 
 /// The longest time range that the web UI offers.
 const RANGE_MS: i64 = 30 * 86_400_000;
-/// The fewest steps that the web UI asks for. Wider steps begin further before the range.
+/// The minimum number of steps that the web UI requests. Fewer steps are wider, so the first one
+/// begins further before the range.
 const POINTS_MIN: i64 = 60;
 
 impl Results {
-    /// Loads what charts of the last 30 days need of a topic with windows, or brings it up to date.
-    /// That includes the earlier period of each shift in `compares_ms`, up to 30 days. The results
-    /// stay in memory for a minute, so the caller must repeat this.
+    /// Loads or refreshes the results that charts of the last 30 days need from a windowed topic.
+    /// That includes the comparison period of each shift in `compares_ms`, up to 30 days. The
+    /// results stay in memory for a minute, so the caller must call this repeatedly.
     pub async fn preload(
         &self,
         topic: &str,
@@ -42,7 +43,7 @@ impl Results {
         let known = lock(&self.tables).current(Key::live(&topic, true), &topic);
         let evicted_at = lock(&self.tables).evicted_at;
         if known.is_none() && evicted_at.is_some_and(|at| at.elapsed() < FORGET_AFTER) {
-            // The work that has needed the memory may need it again.
+            // Skip loading after a recent eviction: other work may need that memory again.
             return Ok(());
         }
         let _permit = match known.is_some_and(|known| known.is_loaded()) {

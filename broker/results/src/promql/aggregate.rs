@@ -21,9 +21,9 @@ pub(super) struct Aggregation {
 enum Kind {
     /// One value for each group, from the parameter and the group's values.
     Reduce(fn(f64, &[f64]) -> f64),
-    /// The first k series of each group, in this order of their values.
+    /// The first k series of each group, with their values sorted by this comparator.
     First(fn(f64, f64) -> Ordering),
-    /// A share of the series, chosen by their labels.
+    /// A fraction of the series, chosen by a hash of their labels.
     Ratio,
     CountValues,
 }
@@ -136,7 +136,7 @@ fn reduced(
     Ok(result)
 }
 
-/// Each step has its own first k series. Of equal values, the earlier series comes first.
+/// Keeps the first k series of each group, separately at each step. Ties keep the input order.
 fn first(
     groups: Groups,
     order: fn(f64, f64) -> Ordering,
@@ -161,7 +161,7 @@ fn first(
     Ok(result)
 }
 
-/// Orders the series of an instant query. Those of a range query have no order.
+/// Sorts the series of an instant query by value. Range queries have no such order.
 pub(super) fn sort_by_value(vector: &mut [Series], order: fn(f64, f64) -> Ordering) {
     let value = |series: &Series| match series.values[..] {
         [Some(value)] => value,
@@ -170,7 +170,8 @@ pub(super) fn sort_by_value(vector: &mut [Series], order: fn(f64, f64) -> Orderi
     vector.sort_by(|left, right| order(value(left), value(right)));
 }
 
-/// A negative ratio takes the series from the other end, so r and r - 1 complement each other.
+/// Keeps the samples that `limit_ratio` selects by the hash of their labels. A negative ratio
+/// selects from the other end, so the ratios `r` and `r - 1` complement each other.
 fn keep_ratio(series: &mut Series, arguments: &Arguments<'_>) {
     let position = position_of(&series.labels);
     for (step, value) in series.values.iter_mut().enumerate() {
@@ -183,7 +184,7 @@ fn keep_ratio(series: &mut Series, arguments: &Arguments<'_>) {
     }
 }
 
-/// A hash of labels from 0 to below 1, which is the same on all brokers.
+/// Hashes labels to a number in `[0, 1)`. The result is the same on all brokers.
 fn position_of(labels: &Labels) -> f64 {
     let texts = labels.iter().flat_map(|(name, value)| [name, value]);
     let bytes = texts.flat_map(|text| text.bytes().chain([0xff]));

@@ -1,7 +1,7 @@
 //! The metric `ALERTS`: 1 while an alert is pending or firing.
 //!
-//! Prometheus writes a sample whenever it evaluates a rule. Here, only the changes of state are
-//! known, so a range has a sample where a state begins, and at each full minute while it lasts.
+//! Prometheus writes a sample whenever it evaluates a rule. Here, only state changes are recorded,
+//! so a range has a sample where a state begins, and at each full minute while it lasts.
 
 use std::collections::BTreeMap;
 
@@ -15,15 +15,15 @@ use super::selector::Selector;
 use super::tree::Query;
 use super::value::{Labels, LazySeries, METRIC_NAME, RangeSeries};
 
-/// No column has this name as a metric, because all of those contain an underscore.
+/// The metric's name. It cannot clash with a column's metric, whose name has an underscore.
 pub const ALERTS: &str = "ALERTS";
 const STATE: &str = "alertstate";
 const SAMPLE_INTERVAL_MS: i64 = 60_000;
 
-/// A time in which an alert was in one state.
+/// A period during which an alert was in one state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlertSpan {
-    /// The labels of its series.
+    /// The labels of the alert's `ALERTS` series.
     pub labels: Labels,
     pub from_ms: i64,
     /// Exclusive. `None` while the state lasts.
@@ -50,7 +50,7 @@ impl AlertSpan {
 }
 
 impl Query {
-    /// True if its evaluation needs the alerts.
+    /// True if the query selects `ALERTS`, so that evaluating it needs the alerts.
     pub fn names_alerts(&self) -> bool {
         let mut selections = self.tree.selections.iter();
         selections.any(|selection| selection.selector.names_alerts())
@@ -58,8 +58,8 @@ impl Query {
 }
 
 impl Selector {
-    /// Only a selector with the name `ALERTS` takes alerts. So `{shop="amber"}` has only results,
-    /// and any broker can answer it.
+    /// True if the selector has the metric name `ALERTS`. No other selector matches alerts, so
+    /// `{shop="amber"}` selects only job results, and any broker can evaluate it.
     pub fn names_alerts(&self) -> bool {
         let mut matchers = self.matchers.iter();
         matchers.any(|matcher| matcher.label == METRIC_NAME && matcher.equals() == Some(ALERTS))
@@ -116,8 +116,8 @@ pub(super) fn incomplete(read: &Read, from_ms: Option<i64>, now_ms: i64) -> Opti
     missing_alerts_warning(start_ms, from_ms, now_ms)
 }
 
-/// A warning if `start_ms` is before `from_ms`, from which all alerts are known. The current ones
-/// always are.
+/// Returns a warning if `start_ms` is before `from_ms`, the time from which the alert history is
+/// complete. The current alerts are always complete.
 pub fn missing_alerts_warning(start_ms: i64, from_ms: Option<i64>, now_ms: i64) -> Option<String> {
     let from_ms = from_ms.filter(|from_ms| start_ms < now_ms.min(*from_ms))?;
     Some(format!(
@@ -127,7 +127,7 @@ pub fn missing_alerts_warning(start_ms: i64, from_ms: Option<i64>, now_ms: i64) 
     ))
 }
 
-/// Joins spans that overlap, as those of equal alerts in two topics can.
+/// Merges overlapping spans, which equal alerts in two topics can produce.
 fn union(mut spans: Vec<(i64, i64)>) -> Vec<(i64, i64)> {
     spans.sort_unstable();
     spans.dedup_by(|(from_ms, to_ms), (_, earlier_to_ms)| {

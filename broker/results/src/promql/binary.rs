@@ -20,7 +20,7 @@ pub(super) struct Operator {
     kind: Kind,
 }
 
-/// From the weakest to the strongest.
+/// Operator precedence, from lowest to highest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Precedence {
     Or,
@@ -97,16 +97,16 @@ impl Operator {
 
 /// The series of the "one" side that have the same matching labels.
 struct Partners<'s> {
-    /// The one that has a value at each step.
+    /// For each step, the series that has a value at it.
     by_step: Vec<Option<&'s Series>>,
-    /// The steps at which a series of the other side has matched.
+    /// For each step, whether a series of the "many" side has matched.
     is_matched: Vec<bool>,
 }
 
-/// A series of a result.
+/// An output series of a vector match.
 struct Output {
     values: Vec<Option<f64>>,
-    /// Also true where a comparison has removed the value.
+    /// For each step, whether there was a match, even if a comparison filtered out its value.
     is_matched: Vec<bool>,
 }
 
@@ -126,7 +126,7 @@ impl Binary {
                 self.map(left, |step, left| self.compute(left, right.at(step)))?
             }
             (Operand::Scalar(left), Operand::Vector(right)) => self.map(right, |step, right| {
-                // A filter keeps the value of the vector, on whichever side it stands.
+                // A filter keeps the vector's value, even if the vector is the right operand.
                 let result = self.compute(left.at(step), right)?;
                 Some(if self.is_filter() { right } else { result })
             })?,
@@ -150,12 +150,12 @@ impl Binary {
         Ok(Operand::Vector(vector))
     }
 
-    /// True if the result has samples of an operand unchanged, with their metric name.
+    /// True for a comparison without `bool`, which keeps samples and their metric name unchanged.
     fn is_filter(&self) -> bool {
         self.operator.is_comparison() && !self.is_bool
     }
 
-    /// `None` if a filter removes the sample.
+    /// Applies the operator to two values. Returns `None` if a filter removes the sample.
     fn compute(&self, left: f64, right: f64) -> Option<f64> {
         match self.operator.kind {
             Kind::Arithmetic(compute) => Some(compute(left, right)),
@@ -188,7 +188,8 @@ impl Binary {
         }
     }
 
-    /// Keeps the samples that have a match in `other` at their step, or those that have none.
+    /// Keeps the samples that have a match in `other` at their step. If `has_match` is false, keeps
+    /// the unmatched samples instead.
     fn filter(&self, mut vector: Vec<Series>, other: &[Series], has_match: bool) -> Vec<Series> {
         let mut present: HashMap<Labels, Vec<bool>> = HashMap::new();
         for series in other {
@@ -224,7 +225,7 @@ impl Binary {
             let Some(partners) = partners.get_mut(&key) else {
                 continue;
             };
-            // The partner of the previous sample, and the output of that pair.
+            // The partner of the previous sample, and that pair's index in `outputs`.
             let mut last: Option<(&Series, usize)> = None;
             for (step, value) in series.values.iter().enumerate() {
                 let (Some(value), Some(partner)) = (*value, partners.by_step[step]) else {
@@ -235,7 +236,8 @@ impl Binary {
                     _ => {
                         budget.check_cancelled()?;
                         let labels = self.result_labels(&series.labels, &partner.labels, budget)?;
-                        // The first output takes the place of the series itself.
+                        // The first output replaces the input series, so only further ones are
+                        // charged.
                         if last.is_some() && !outputs.contains_key(&labels) {
                             budget.add_series(&labels, steps)?;
                         }
@@ -276,8 +278,8 @@ impl Binary {
         Ok(vector)
     }
 
-    /// Indexes the "one" side. As in Prometheus, it may have duplicates at the steps at which the
-    /// other side is empty.
+    /// Indexes the "one" side by its matching labels. As in Prometheus, duplicates are allowed at
+    /// the steps at which the "many" side is empty.
     fn partners<'s>(
         &self,
         one: &'s [Series],

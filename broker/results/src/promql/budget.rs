@@ -1,4 +1,4 @@
-//! The limits of one evaluation.
+//! Resource limits for the evaluation of one query.
 //!
 //! Only operations that add data are charged. All others return at most as much as they consume.
 
@@ -10,15 +10,16 @@ use super::PromqlError;
 use super::memory::{Memory, TEXT_OVERHEAD_BYTES, bytes_of};
 use super::value::Labels;
 
-/// The most samples that the selectors of a query may return uncompressed.
+/// The maximum number of uncompressed samples that a query's selectors may return.
 const SELECTED_MAX: usize = 2_000_000;
-/// The most samples that its functions and operators may add. Also the most steps of a subquery.
+/// The maximum number of samples that a query's functions and operators may add. It also limits the
+/// steps of a subquery.
 pub(super) const COMPUTED_MAX: usize = 2_000_000;
-/// The most text that they may add to labels.
+/// The maximum bytes that a query's functions and operators may add to labels.
 const LABEL_BYTES_MAX: usize = 32 << 20;
-/// A sample takes 16 bytes, and an operator can hold half as much again.
+/// The memory charged per sample: 16 bytes, plus 50% that an operator can hold.
 const SAMPLE_BYTES: usize = 24;
-/// The entries of a series in vectors and in the tables of operators.
+/// The memory charged per series, for its entries in vectors and operators' hash tables.
 const SERIES_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
@@ -26,7 +27,7 @@ pub(super) struct Budget {
     selected: AtomicUsize,
     computed: AtomicUsize,
     label_bytes: AtomicUsize,
-    /// The samples of the longest series that is decoded.
+    /// The sample count of the longest compressed series, which sizes the memory for decoding.
     decoded: AtomicUsize,
     is_cancelled: AtomicBool,
     memory: Arc<Memory>,
@@ -40,7 +41,7 @@ impl Budget {
         }
     }
 
-    /// Charges a series without its samples. Operators copy its labels, as their keys.
+    /// Charges a series without its samples. Labels count twice, as operators copy them into keys.
     pub fn hold(&self, labels: &Labels) -> Result<(), PromqlError> {
         self.memory.charge(SERIES_BYTES + 2 * bytes_of(labels))
     }
@@ -61,7 +62,7 @@ impl Budget {
         self.memory.charge(samples * SAMPLE_BYTES)
     }
 
-    /// Fails unless labels may grow by so much. It is called before they do.
+    /// Fails if adding `bytes` to labels would exceed the limit. Call this before adding them.
     pub fn check_label_bytes(&self, bytes: usize) -> Result<(), PromqlError> {
         if self.label_bytes.load(Relaxed).saturating_add(bytes) <= LABEL_BYTES_MAX {
             return Ok(());
@@ -91,7 +92,7 @@ impl Budget {
         self.is_cancelled.store(true, Relaxed);
     }
 
-    /// Fails once the caller no longer waits. Long loops call it in each round.
+    /// Fails if the query was cancelled. Long loops call this in every iteration.
     pub fn check_cancelled(&self) -> Result<(), PromqlError> {
         match self.is_cancelled.load(Relaxed) {
             true => Err(PromqlError::Failed("the query was cancelled".to_owned())),

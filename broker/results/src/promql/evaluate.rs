@@ -13,7 +13,7 @@ use super::value::{
     without_names,
 };
 
-/// `selected` has the series of each selector, in their order.
+/// Evaluates the tree. `selected` has each selector's series, in the order of `tree.selections`.
 pub(super) fn evaluate(
     tree: &Tree,
     times: Times,
@@ -21,7 +21,7 @@ pub(super) fn evaluate(
     mut selected: Vec<Selected>,
     budget: &Budget,
 ) -> Result<Data, PromqlError> {
-    // Sums and ties must not depend on the order in which series were found.
+    // Sort, so that sums and ties do not depend on the order in which series were found.
     selected.iter_mut().for_each(Selected::sort);
     let mut evaluator = Evaluator {
         tree,
@@ -62,7 +62,7 @@ struct Evaluator<'q> {
 }
 
 impl<'q> Evaluator<'q> {
-    /// Each kind of node has its own function, which keeps the frames of the recursion small.
+    /// Evaluates a node. Delegating to a function per node kind keeps recursive stack frames small.
     fn evaluate(&mut self, node: &'q Node, times: Times) -> Result<Operand, PromqlError> {
         self.budget.check_cancelled()?;
         match node {

@@ -16,21 +16,21 @@ use crate::Results;
 use crate::blocking::blocking;
 use crate::watched::Contents;
 
-/// What a query is evaluated for.
+/// The inputs of a query's evaluation: its times, and the alerts.
 #[derive(Debug, Clone)]
 pub struct Request {
     pub times: Times,
     /// The time of `@ end()`, which may lie after the last step.
     pub end_ms: i64,
     pub now_ms: i64,
-    /// Needed only by a query that [names them](Query::names_alerts).
+    /// The alert history. Needed only by a query that [selects `ALERTS`](Query::names_alerts).
     pub alerts: Vec<AlertSpan>,
     /// Alerts may be missing before this time.
     pub alerts_from_ms: Option<i64>,
 }
 
 impl Request {
-    /// It ends with its last step, and has no alerts.
+    /// Creates a request without alerts, whose `end_ms` is the time of its last step.
     pub fn new(times: Times, now_ms: i64) -> Request {
         Request {
             times,
@@ -46,7 +46,7 @@ impl Request {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Evaluation {
     pub data: Data,
-    /// Why the data may be incomplete, or not what the query's author means.
+    /// Reasons why the data may be incomplete, or not what the query's author intended.
     pub warnings: Vec<String>,
 }
 

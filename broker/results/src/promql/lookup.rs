@@ -11,18 +11,18 @@ use crate::table::Group;
 use crate::watched::Contents;
 use crate::{Reader, Results, ResultsError};
 
-/// The series that one of the selectors takes, and that have a value between two times.
+/// A search for the series that match any selector and have a value from `from_ms` to `to_ms`.
 #[derive(Clone)]
 pub struct Lookup {
     pub selectors: Arc<[Selector]>,
     pub from_ms: i64,
     pub to_ms: i64,
     pub now_ms: i64,
-    /// Only so many items are kept, the first in their order.
+    /// The maximum number of items to return. The first ones in sort order are kept.
     pub items_max: usize,
 }
 
-/// The items, and the errors of the topics that were left out.
+/// The items found, and the errors of the topics that were skipped.
 pub type Found<T> = Result<(BTreeSet<T>, Vec<ResultsError>), PromqlError>;
 
 impl Lookup {
@@ -91,7 +91,7 @@ impl Lookup {
                         && metric.has_values(group, lookup.from_ms, lookup.to_ms)
                 });
                 for item in wanted.filter_map(|group| item_of(&metric, group)) {
-                    // The nodes of the set are at least half full.
+                    // Charge twice the item's size, since B-tree nodes may be only half full.
                     let mut bytes = 2 * size_of::<T>() + bytes_of(&item);
                     if !found.insert(item) {
                         continue;

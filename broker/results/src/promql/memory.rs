@@ -1,4 +1,5 @@
-//! The working memory of a query, which its permit holds until the response has taken it over.
+//! Accounts for a query's working memory. Its permit holds the reservation until the response takes
+//! it over.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,13 +11,13 @@ use crate::{Results, lock};
 
 /// A reservation grows in steps of this size.
 const STEP_BYTES: usize = 256 << 10;
-/// A node of [`Labels`], and the entries that it has at least after a split.
+/// The size of a B-tree node of [`Labels`], and its minimum number of entries after a split.
 const NODE_BYTES: usize = 640;
 const NODE_ENTRIES: usize = 6;
-/// What the allocator adds to a short text.
+/// The allocator's overhead for a short string.
 pub(super) const TEXT_OVERHEAD_BYTES: usize = 16;
 
-/// A place among the queries that may run at a time. It is free once all its clones are dropped.
+/// A semaphore permit to run a query. It is released when all its clones are dropped.
 #[derive(Debug, Clone)]
 pub struct QueryPermit {
     _permit: Arc<Option<OwnedSemaphorePermit>>,
@@ -24,8 +25,8 @@ pub struct QueryPermit {
 }
 
 impl Results {
-    /// Waits until another query may run. With the permit, a caller can also bound its own work
-    /// for that query, such as parsing. It must not wait for a second one meanwhile.
+    /// Waits for a permit to run a query. The caller can also hold it during its own work for that
+    /// query, such as parsing, but must not wait for a second permit meanwhile.
     pub async fn query_permit(&self) -> QueryPermit {
         let permit = Arc::clone(&self.queries).acquire_owned().await;
         QueryPermit {
@@ -60,12 +61,13 @@ impl Memory {
         Arc::clone(&permit.memory)
     }
 
-    /// Why the query has failed, if that was for memory.
+    /// The memory shortage that made the query fail, if any.
     pub fn shortage(&self) -> Option<Shortage> {
         lock(&self.0).shortage
     }
 
-    /// A query leaves half of the budget to its cached results, and to producers.
+    /// Reserves `bytes` more for the query. A query may use at most half of the budget, which
+    /// leaves the rest for cached results and for producers.
     pub(super) fn charge(&self, bytes: usize) -> Result<(), PromqlError> {
         let mut charged = lock(&self.0);
         charged.bytes = charged.bytes.saturating_add(bytes);

@@ -1,4 +1,4 @@
-//! Results as metrics: their names, their labels, and for how long their samples hold.
+//! Job results as metrics: their names, their labels, and how long their samples stay valid.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,24 +7,25 @@ use super::{Labels, METRIC_NAME, Selector};
 use crate::table::Group;
 use crate::topic::ResultTopic;
 
-/// How much longer a value holds than until the next window ends. The next result needs some time.
+/// How long a value stays valid after the next window ends, to let that window's result arrive.
 const GRACE_MS: i64 = 15_000;
-/// Sessions end at any time. Their values hold as long as others do in Prometheus.
+/// How long a session's value stays valid. Sessions end at irregular times, so this is Prometheus'
+/// lookback period.
 const SESSION_HOLDS_MS: i64 = 300_000;
 
-/// A column of a topic.
+/// A column of a topic, exposed as a metric.
 #[derive(Debug, Clone)]
 pub struct Metric {
     pub name: String,
     pub topic: Arc<ResultTopic>,
     pub column: usize,
-    /// The labels, in the order of the group columns.
+    /// The label names, in the order of the group columns.
     pub labels: Vec<String>,
-    /// Labels with which all its series begin.
+    /// The labels that all series of the metric share: its name, and `topic` if that is ambiguous.
     common: Labels,
 }
 
-/// The times at which values are wanted.
+/// The evenly spaced times, or steps, at which a query is evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Times {
     pub start_ms: i64,
@@ -71,7 +72,7 @@ pub fn metrics(topics: &[Arc<ResultTopic>]) -> Vec<Metric> {
         }
     }
     metrics.sort_by(|left, right| left.name.cmp(&right.name));
-    // Names such as a-b and a.b become one.
+    // Topics such as `a-b` and `a.b` get the same metric names. Add a `topic` label to those.
     let mut uses: BTreeMap<String, usize> = BTreeMap::new();
     for metric in &metrics {
         *uses.entry(metric.name.clone()).or_default() += 1;
@@ -88,7 +89,7 @@ pub fn metrics(topics: &[Arc<ResultTopic>]) -> Vec<Metric> {
     metrics
 }
 
-/// A name as Prometheus allows it.
+/// Converts a name to a valid Prometheus name, with underscores for invalid characters.
 fn plain(name: &str) -> String {
     let letters = name.chars().map(|letter| match letter {
         letter if letter.is_ascii_alphanumeric() => letter,
@@ -98,7 +99,7 @@ fn plain(name: &str) -> String {
     digit.then_some('_').into_iter().chain(letters).collect()
 }
 
-/// Columns as names of metrics or labels. Different columns get different names.
+/// Converts column names to metric or label names, appending underscores to keep them distinct.
 fn distinct_names(columns: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
     for column in columns {
@@ -112,7 +113,7 @@ fn distinct_names(columns: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<Str
 }
 
 impl Metric {
-    /// True if a series of this metric may have the labels.
+    /// True if a series of this metric may match the selector.
     pub fn may_match(&self, selector: &Selector) -> bool {
         selector.matchers.iter().all(|matcher| {
             let is_group_column = self.labels.contains(&matcher.label);
@@ -121,13 +122,13 @@ impl Metric {
         })
     }
 
-    /// The labels besides the name.
+    /// The names of the metric's labels, except `__name__`.
     pub fn label_names(&self) -> impl Iterator<Item = &str> {
         let common = self.common.keys().filter(|name| *name != METRIC_NAME);
         common.chain(&self.labels).map(String::as_str)
     }
 
-    /// For people: what the values are.
+    /// The metric's help text, which describes its values.
     pub fn help(&self) -> String {
         let topic = &self.topic;
         let column = topic.columns.get(self.column);
@@ -152,7 +153,8 @@ impl Metric {
         labels
     }
 
-    /// One of [`Metric::labels_of`], or the empty text.
+    /// The value of the label `name` in [`Metric::labels_of`], or the empty string if it is
+    /// missing.
     pub(super) fn label_of<'a>(&'a self, group: &'a Group, name: &str) -> &'a str {
         let mut values = self.labels.iter().zip(&group.labels);
         match values.find(|(label, value)| *label == name && !value.is_empty()) {
@@ -166,8 +168,8 @@ impl Metric {
         matchers.all(|matcher| matcher.takes(self.label_of(group, &matcher.label)))
     }
 
-    /// How long a value holds from the end of its window on. The row of a table holds until it
-    /// changes, and is read whatever its age.
+    /// How long a value stays valid after its window ends. A table's row is instead valid until it
+    /// changes, and is read regardless of its age.
     pub(super) fn holds_ms(&self, near_ms: i64) -> i64 {
         match self.topic.step_ms(near_ms) {
             Some(step_ms) => {
@@ -178,7 +180,7 @@ impl Metric {
         }
     }
 
-    /// True if the group has a value at some time between these two.
+    /// True if the group has a value at some time between `from_ms` and `to_ms`.
     pub(super) fn has_values(&self, group: &Group, from_ms: i64, to_ms: i64) -> bool {
         if !self.topic.is_table() {
             let after_ms = from_ms.saturating_sub(self.holds_ms(from_ms));

@@ -2,16 +2,17 @@
 //!
 //! The column `revenue` of the topic `orders-per-minute` is the metric `orders_per_minute_revenue`,
 //! and the group columns are its labels. The latest result of each closed window is one sample, at
-//! the window's end. It holds until the next window should have its result, so that daily results
-//! do not vanish after five minutes. The value of a table's row holds until the row changes or is
-//! deleted.
+//! the window's end. It stays valid until the next window's result is due, so that daily results do
+//! not vanish after five minutes. The value of a table's row stays valid until the row changes or
+//! is deleted.
 //!
 //! ```text
 //! text -> token -> parse -> tree -> plan -> select -> evaluate
 //! ```
 //!
 //! `plan` finds the times that each selector needs, `select` reads them, and `evaluate` computes
-//! each node once, for all steps together. `execute` runs these phases, and only it waits.
+//! each node once, for all steps together. `execute` runs these phases, and is the only one of them
+//! that is async.
 
 mod aggregate;
 mod alerts;
@@ -48,7 +49,7 @@ pub use token::duration_ms;
 pub use tree::Query;
 pub use value::{Data, Labels, METRIC_NAME, RangeSeries, Series, Value};
 
-/// Why a query has no answer.
+/// Why a query failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PromqlError {
     #[error("{0}")]
@@ -62,7 +63,7 @@ pub enum PromqlError {
 /// An error in an expression.
 #[derive(Debug)]
 struct SyntaxError {
-    /// The byte at which it was noticed.
+    /// The byte offset at which the error was detected.
     at: usize,
     reason: String,
 }
@@ -72,7 +73,7 @@ impl SyntaxError {
         SyntaxError { at, reason }
     }
 
-    /// Names line and column, as Prometheus does.
+    /// Converts to a query error with the line and column in `text`, as in Prometheus.
     fn in_text(self, text: &str) -> PromqlError {
         let before = text.get(..self.at).unwrap_or(text);
         let line = before.matches('\n').count() + 1;

@@ -6,11 +6,11 @@ use super::function::Property;
 use super::metrics::Times;
 use super::tree::{At, Node, Selection, Subquery, Tree};
 
-/// What `start()` and `end()` stand for.
+/// The times of `@ start()` and `@ end()`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
     pub start_ms: i64,
-    /// May lie after the last step.
+    /// The end of the query's range, which may be after its last step.
     pub end_ms: i64,
 }
 
@@ -23,7 +23,7 @@ impl Bounds {
     }
 }
 
-/// What one selector must return.
+/// The times and the form in which one selector's samples must be read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Read {
     /// A position in [`Tree::selections`].
@@ -38,16 +38,17 @@ pub(super) struct Read {
 pub(super) enum Shape {
     /// The value of the latest sample at each step.
     Values,
-    /// The time of that sample, in seconds.
+    /// The timestamp of the latest sample at each step, in seconds.
     Timestamps,
     /// All samples in the ranges of this length.
     RangeMs(i64),
 }
 
-/// What becomes of the samples of a selector.
+/// How the query uses a selector's samples.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
-    /// Of the function that gets them, directly or through subqueries and aggregations.
+    /// The property of the function that consumes the samples, directly or through subqueries and
+    /// aggregations.
     pub consumer: Property,
     pub is_in_subquery: bool,
 }
@@ -58,7 +59,7 @@ struct Planner<'t> {
     reads: Vec<Read>,
 }
 
-/// One read for each selector.
+/// Returns a [`Read`] for each selector in the tree.
 pub(super) fn plan(tree: &Tree, times: Times, bounds: Bounds) -> Result<Vec<Read>, PromqlError> {
     let mut planner = Planner {
         tree,
@@ -136,7 +137,7 @@ impl Selection {
     }
 }
 
-/// Applies `offset` and `@` to the times of steps. With `@`, they are all the same.
+/// Applies `offset` and `@` to the step times. With `@`, all steps get the same time.
 pub(super) fn shifted(steps: Times, offset_ms: i64, at: Option<At>, bounds: Bounds) -> Times {
     let (start_ms, step_ms) = match at {
         None => (steps.start_ms, steps.step_ms),
@@ -152,7 +153,8 @@ pub(super) fn shifted(steps: Times, offset_ms: i64, at: Option<At>, bounds: Boun
 }
 
 impl Subquery {
-    /// The multiples of the subquery's step that its ranges span, given where they end.
+    /// Returns the subquery's evaluation times: the multiples of its step from the start of its
+    /// first range to the end of its last. `ends` has the end times of the ranges.
     pub fn steps(&self, ends: Times) -> Result<Times, PromqlError> {
         let start_ms = ends.start_ms.saturating_sub(self.range_ms);
         let before = start_ms.div_euclid(self.step_ms);

@@ -1,7 +1,8 @@
 //! Turns results into the series that a selector returns.
 //!
-//! A range function would hide missing input in a plausible number. So a range fails if the broker
-//! does not have all its results, while an instant selector has gaps there, and a warning.
+//! Over incomplete input, a range function would return a plausible but wrong number. So a range
+//! selector fails if the broker lacks some of its results, while an instant selector returns gaps
+//! and a warning.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ use crate::table::PackedSamples;
 use crate::topic::Merge;
 use crate::watched::Contents;
 
-/// The series of one selector, in the list for its shape.
+/// The series that one selector returns, in `instant` or `range` depending on its [`Shape`].
 #[derive(Debug, Default)]
 pub(super) struct Selected {
     pub instant: Vec<Series>,
@@ -28,10 +29,10 @@ pub(super) struct Selected {
     pub warnings: BTreeSet<String>,
 }
 
-/// When a sample is the value of its series.
+/// The period during which a sample is the current value of its series.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Validity {
-    /// For how long after its time, unless another follows.
+    /// How long a sample stays valid after its timestamp, unless a later one replaces it.
     pub holds_ms: i64,
     /// The series has no value before this time.
     pub from_ms: i64,
@@ -45,8 +46,8 @@ impl Validity {
 }
 
 impl Selected {
-    /// Adds a series unless it has no value. `samples` are in the order of their times. One without
-    /// a value ends the one before it, like a stale marker.
+    /// Adds a series unless it has no value. `samples` must be in time order. A sample without a
+    /// value ends the validity of the previous one, like Prometheus' staleness marker.
     pub fn add(
         &mut self,
         labels: Labels,
@@ -93,7 +94,7 @@ impl Selected {
         Ok(())
     }
 
-    /// Like [`Selected::add`], for the samples in the time of the read.
+    /// Like [`Selected::add`], for compressed samples that are already limited to the read's times.
     fn add_packed(
         &mut self,
         labels: Labels,
@@ -132,7 +133,7 @@ impl Selected {
 }
 
 impl Metric {
-    /// The time after which a read needs the results.
+    /// The read needs the results of the windows that end after the returned time.
     pub(super) fn needed_after_ms(&self, read: &Read) -> i64 {
         let start_ms = read.times.start_ms;
         start_ms.saturating_sub(match read.shape {
@@ -141,8 +142,8 @@ impl Metric {
         })
     }
 
-    /// Refuses a range over a table. Compaction removes earlier rows without a trace, so the result
-    /// would depend on when it ran.
+    /// Rejects a range selector over a table. Compaction removes earlier rows without a trace, so
+    /// the result would depend on when compaction last ran.
     pub(super) fn check_shape(&self, read: &Read) -> Result<(), PromqlError> {
         if !self.topic.is_table() || !matches!(read.shape, Shape::RangeMs(_)) {
             return Ok(());
@@ -155,7 +156,7 @@ impl Metric {
         )))
     }
 
-    /// Adds the series of this metric that a selector takes.
+    /// Adds this metric's series that match the selector to `selected`.
     pub(super) fn select(
         &self,
         contents: &Contents,
@@ -169,7 +170,7 @@ impl Metric {
         selected.warnings.extend(warnings.into_iter().flatten());
         let (mut after_ms, mut validity) = (i64::MIN, Validity::UNTIL_CHANGED);
         if self.topic.is_table() {
-            // Of an earlier time, only some rows are known.
+            // Return no values before this time, for which only some rows are cached.
             validity.from_ms = contents.complete_after;
         } else {
             after_ms = self.needed_after_ms(read);
@@ -231,7 +232,7 @@ impl Metric {
         }
     }
 
-    /// A warning for valid PromQL that is unlikely to mean what its author wants of this metric.
+    /// Returns a warning if the query uses this metric in a valid but probably unintended way.
     fn misuse(&self, read: &Read) -> Option<String> {
         let name = &self.name;
         if self.topic.is_table() {

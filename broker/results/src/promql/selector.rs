@@ -26,7 +26,7 @@ pub(super) enum Condition {
 }
 
 impl Selector {
-    /// Takes all series that have a label.
+    /// Creates a selector that matches all series that have `label`.
     pub fn with_label(label: &str) -> Selector {
         let matcher = Matcher {
             label: label.to_owned(),
@@ -38,7 +38,7 @@ impl Selector {
         }
     }
 
-    /// True if all matchers take the labels.
+    /// True if the labels satisfy all matchers.
     pub fn takes(&self, labels: &Labels) -> bool {
         let mut matchers = self.matchers.iter();
         matchers.all(|matcher| matcher.takes(label(labels, &matcher.label)))
@@ -46,7 +46,7 @@ impl Selector {
 }
 
 impl Matcher {
-    /// A label that a series does not have counts as empty.
+    /// True if the label value matches. For a missing label, pass the empty string.
     pub fn takes(&self, value: &str) -> bool {
         match &self.condition {
             Condition::Is(wanted) => value == wanted,

@@ -1,4 +1,4 @@
-//! Statistics of at least one value, for aggregations over series and over time.
+//! Statistics over non-empty lists of values, for aggregations over series and over time.
 
 use std::cmp::Ordering;
 
@@ -37,12 +37,12 @@ pub(super) fn count(values: &[f64]) -> f64 {
     values.len() as f64
 }
 
-/// NaN only if all values are.
+/// The minimum. It is NaN only if all values are NaN.
 pub(super) fn min(values: &[f64]) -> f64 {
     values.iter().copied().fold(f64::NAN, f64::min)
 }
 
-/// NaN only if all values are.
+/// The maximum. It is NaN only if all values are NaN.
 pub(super) fn max(values: &[f64]) -> f64 {
     values.iter().copied().fold(f64::NAN, f64::max)
 }
@@ -63,7 +63,7 @@ pub(super) fn deviation(values: &[f64]) -> f64 {
     variance(values).sqrt()
 }
 
-/// Interpolates between the two nearest ranks. NaN counts as the smallest value.
+/// The quantile, interpolated between the two nearest ranks. NaN counts as the smallest value.
 pub(super) fn quantile(share: f64, values: &[f64]) -> f64 {
     if let Some(result) = quantile_out_of_range(share) {
         return result;
@@ -78,7 +78,8 @@ pub(super) fn quantile(share: f64, values: &[f64]) -> f64 {
     }
 }
 
-/// The result of any quantile that is not between 0 and 1.
+/// The quantile if `share` is out of range: negative infinity below 0, infinity above 1, and NaN
+/// for NaN. `None` if it is in range.
 pub(super) fn quantile_out_of_range(share: f64) -> Option<f64> {
     match share {
         0.0..=1.0 => None,

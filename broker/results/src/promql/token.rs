@@ -1,4 +1,4 @@
-//! The words of a PromQL expression.
+//! Splits a PromQL expression into tokens.
 
 use super::SyntaxError;
 
@@ -13,13 +13,13 @@ pub(super) enum Token {
     Sign(&'static str),
 }
 
-/// Longer signs come before those with which they begin.
+/// Operators and punctuation. Each precedes its own prefixes, so the longest match wins.
 const SIGNS: [&str; 24] = [
     "==", "!=", "=~", "!~", "<=", ">=", "=", "<", ">", "+", "-", "*", "/", "%", "^", "(", ")", "{",
     "}", "[", "]", ",", "@", ":",
 ];
 
-/// The tokens, each with the byte at which it begins.
+/// Splits a query into tokens, each with its byte offset.
 pub(super) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
     let mut tokens = Vec::new();
     let mut rest = query;

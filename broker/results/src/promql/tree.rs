@@ -75,7 +75,7 @@ pub(super) struct Subquery {
 #[derive(Debug)]
 pub(super) struct Binary {
     pub operator: Operator,
-    /// The result of a comparison is 0 or 1, instead of the values for which it holds.
+    /// True with the `bool` modifier: a comparison returns 0 or 1 instead of filtering.
     pub is_bool: bool,
     /// `on` is [`Grouping::By`], and `ignoring` is [`Grouping::Without`].
     pub matching: Grouping,
@@ -84,7 +84,7 @@ pub(super) struct Binary {
     pub right: Node,
 }
 
-/// The lists are the labels that results copy from the "one" side.
+/// The cardinality of vector matching. The lists are the labels to copy from the "one" side.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Cardinality {
     OneToOne,

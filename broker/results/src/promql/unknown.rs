@@ -1,5 +1,5 @@
-//! The warnings for selectors whose metric no job produces. Such a selector is empty, so `absent`
-//! and `or` would give a wrong answer in silence.
+//! Warnings for selectors whose metric no job produces. Such a selector is empty, so `absent` and
+//! `or` would silently return a wrong result.
 
 use streamgauge_common::diagnostic::did_you_mean;
 
@@ -7,7 +7,7 @@ use super::metrics::Metric;
 use super::tree::Tree;
 use super::{ALERTS, METRIC_NAME, Matcher, Selector};
 
-/// These bound the search for the nearest names.
+/// Limits on the warnings and on a name's length, to bound the search for similar names.
 const WARNINGS_MAX: usize = 10;
 const NAME_CHARACTERS_MAX: usize = 200;
 
@@ -35,7 +35,7 @@ fn warning(selector: &Selector, metrics: &[Metric]) -> Option<String> {
         return None;
     }
     let name = String::from_iter(name.chars().take(NAME_CHARACTERS_MAX));
-    // The name may also be that of a topic or of a column alone.
+    // Also suggest metrics for a name that is only a topic's or only a column's.
     let (topic, column) = (format!("{name}_"), format!("_{name}"));
     let longer = names
         .clone()

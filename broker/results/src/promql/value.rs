@@ -12,17 +12,17 @@ use crate::table::{PackedSamples, Samples};
 /// The label that holds a metric's name.
 pub const METRIC_NAME: &str = "__name__";
 
-/// By name. A label without a value is left out.
+/// Label values by name. Labels with empty values are omitted.
 pub type Labels = BTreeMap<String, String>;
 
-/// The values of one combination of labels, at each of the wanted times.
+/// A series of an instant vector: its labels, and its value at each step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Series {
     pub labels: Labels,
     pub values: Vec<Option<f64>>,
 }
 
-/// The samples of one combination of labels, in the order of their times.
+/// A series of a range vector: its labels, and its samples in time order.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RangeSeries {
     pub labels: Labels,
@@ -56,14 +56,14 @@ pub(super) enum Operand {
 
 pub(super) enum Scalar {
     Constant(f64),
-    /// By step.
+    /// The value at each step.
     Varying(Vec<f64>),
 }
 
-/// The samples of the ranges of all steps.
+/// A range vector, with the samples that the ranges of all steps cover.
 pub(super) struct RangeVector {
     pub series: Vec<LazySeries>,
-    /// Where the range of each step ends.
+    /// The end time of each step's range.
     pub ends: Times,
     pub range_ms: i64,
 }
@@ -92,7 +92,7 @@ impl LazySeries {
         }
     }
 
-    /// The series has no samples if none of its results had a number.
+    /// Decompresses the series and drops its NaN samples, which may leave it empty.
     pub fn decode(self) -> RangeSeries {
         let (
             labels,
@@ -143,7 +143,7 @@ impl RangeSeries {
     }
 }
 
-/// Replaces each value, given its step, and drops the series that have none left.
+/// Replaces each value with `compute(step, value)`, and drops the series that become empty.
 pub(super) fn map_values(
     vector: &mut Vec<Series>,
     mut compute: impl FnMut(usize, f64) -> Option<f64>,
@@ -204,7 +204,7 @@ pub(super) fn set_label(labels: &mut Labels, name: &str, value: String) {
     };
 }
 
-/// A missing label counts as empty.
+/// The value of a label, or the empty string if it is missing.
 pub(super) fn label<'l>(labels: &'l Labels, name: &str) -> &'l str {
     labels.get(name).map_or("", String::as_str)
 }

@@ -1,10 +1,10 @@
 //! The current rows of a table, or of another topic of upserts, page by page.
 //!
-//! Rows are in the order of their keys, so a row that changes between two pages keeps its place.
-//! Keys that have a window, as in a top-N of each window, are ordered by that first.
+//! Rows are sorted by key, so a row that changes between two page requests keeps its position. Keys
+//! that contain a window, as in a top-N per window, are sorted by the window first.
 //!
-//! Rows come from memory ([`super::watched`]). If they do not fit there, each page scans the log.
-//! A filter that names whole keys needs neither; see [`super::keys`].
+//! Rows are read from memory ([`super::watched`]). If they do not fit there, each page scans the
+//! log. A filter that specifies whole keys needs neither; see [`super::keys`].
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::watched::{Contents, REPLAYED_MAX};
 use super::{Results, ResultsError};
 
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// Rows share their memory with charts, and ask for this much history.
+/// How much history a row listing requests from the cache, which it shares with charts.
 const HISTORY_MS: i64 = 60_000;
 
 /// A page of rows.
@@ -41,7 +41,7 @@ impl Results {
         request: ListQuery,
         now_ms: i64,
     ) -> Result<Rows, ResultsError> {
-        // Other upserts have no group columns.
+        // Only tables can be looked up by key: other upsert topics have no group columns.
         let candidates = match topic.plan.writes_table() {
             true => self.candidates(topic, &request.filter).await?,
             false => None,
@@ -63,7 +63,7 @@ impl Results {
         Ok(Rows { list, total })
     }
 
-    /// A current row that the filter takes, if it is in memory.
+    /// Returns a current row that matches the filter, if one is in memory.
     pub async fn cached_row(
         &self,
         topic: &Arc<ResultTopic>,
@@ -90,7 +90,7 @@ impl Results {
         self.read(topic, after_ms, now_ms, now_ms, take).await
     }
 
-    /// Passes on the records of each partition, from the first one with this timestamp or later.
+    /// Calls `take` for each partition's records, from the first one at or after `from_ms`.
     async fn scan(
         &self,
         topic: &ResultTopic,
@@ -110,7 +110,7 @@ impl Results {
                 let chunk = log.read(offset, READ_BYTES_MAX).await.map_err(unreadable)?;
                 let read = read_results(&mut reader, &chunk.slices, |result| {
                     records += 1;
-                    // The first batch may begin with deleted records.
+                    // Skip records before `offset`: the first batch may begin with deleted records.
                     if result.offset >= offset {
                         take(partition, result);
                     }
@@ -127,10 +127,10 @@ impl Results {
     }
 }
 
-/// Collects a page.
+/// Builds one page of rows.
 ///
-/// A tombstone deletes only a row of its own partition. When a table gets more partitions, a key
-/// that moves leaves one behind.
+/// A tombstone deletes only a row in its own partition. When a table gets more partitions, a key
+/// that moves leaves a tombstone in its old partition.
 struct Listing<'r> {
     topic: &'r ResultTopic,
     request: &'r ListQuery,
@@ -157,7 +157,8 @@ impl<'r> Listing<'r> {
         }
     }
 
-    /// Returns the number of rows on all pages, unless the contents lack their texts.
+    /// Adds the matching cached rows to the page. Returns the number of rows on all pages, or
+    /// `None` if the cache has dropped the rows' JSON.
     fn take_contents(&mut self, contents: &Contents) -> Option<usize> {
         if !contents.table.has_texts() {
             return None;
@@ -176,12 +177,13 @@ impl<'r> Listing<'r> {
         Some(total)
     }
 
-    /// Returns the number of rows on all pages, unless the candidates are too many.
+    /// Adds the matching candidates to the page. Returns the number of rows on all pages, or `None`
+    /// if there are too many candidates.
     async fn take_candidates(
         &mut self,
         mut candidates: Candidates,
     ) -> Result<Option<usize>, ResultsError> {
-        // By name and partition: the last offset, and whether it has a row.
+        // For each key and partition: the last offset, and whether that record is a row to list.
         let (mut last, mut reader) = (HashMap::new(), self.topic.reader());
         loop {
             let (partition, batch) = match candidates.next().await? {
@@ -202,8 +204,8 @@ impl<'r> Listing<'r> {
         Ok(Some(names.len()))
     }
 
-    /// Takes the records of one partition after another. Returns whether this one has a row in the
-    /// time range, or `None` if the filter rejects it.
+    /// Applies a record to the page. Records must arrive partition by partition. Returns whether
+    /// the record is a row in the time range, or `None` if the filter rejects it.
     fn take(&mut self, partition: i32, result: &StoredResult<'_>) -> Option<bool> {
         if !self.request.filter.takes_result(result) {
             return None;
@@ -224,7 +226,7 @@ impl<'r> Listing<'r> {
         time_ms > self.request.after_ms && time_ms <= self.request.until_ms
     }
 
-    /// Offers the row of `self.name`.
+    /// Offers the page the row for the key in `self.name`, or that key's deletion.
     fn offer(&mut self, offset: i64, row: Option<&[u8]>) {
         let window_end = window_end_in(&self.name).filter(|_| !self.topic.plan.writes_table());
         let sort_key = natural_order(&self.name, &mut self.sort_key);
@@ -243,13 +245,14 @@ fn new_page(request: &ListQuery) -> Page {
     Page::new(request.order, from, request.results_max, PAGE_BYTES_MAX)
 }
 
-/// The member `window_end` of a key. Within a JSON string, its quotes would be escaped.
+/// Parses the `window_end` field of a JSON key. The search cannot match inside a JSON string, where
+/// the quotes would be escaped.
 fn window_end_in(key: &str) -> Option<i64> {
     let (_, rest) = key.split_once("\"window_end\":\"")?;
     read_timestamp(rest.split_once('"')?.0)
 }
 
-/// A key that puts rank 2 before rank 10: each run of digits follows its length.
+/// Builds a sort key in which rank 2 precedes rank 10, by prefixing digit runs with their length.
 fn natural_order<'k>(name: &str, key: &'k mut String) -> &'k str {
     key.clear();
     let mut rest = name;

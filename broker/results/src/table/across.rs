@@ -6,8 +6,8 @@ use streamgauge_physical_plan::plan::Fold;
 use super::{Group, Samples, Table};
 
 impl Table {
-    /// Covers the windows that end after the first time, and at or before the second. With a
-    /// `weight`, it adds up the products with that column.
+    /// Combines `column` over `groups` for each window that ends after `range.0` and at or before
+    /// `range.1`. With a `weight`, each value is first multiplied by that column.
     pub(crate) fn by_window(
         &self,
         groups: &[&Group],
@@ -51,7 +51,7 @@ impl Table {
 #[derive(Default)]
 struct Combined {
     totals: Samples,
-    /// The first of the totals that the current group has not passed.
+    /// The index in `totals` at which the current group's next samples are merged.
     next: usize,
     /// The windows of the current group that no earlier group has.
     added: Vec<(i64, f64)>,

@@ -1,5 +1,5 @@
-//! Consecutive results of one group. An open block can be changed. A sealed one is compressed, and
-//! has the totals of each column.
+//! A block of consecutive results of one group. An open block is mutable. A sealed one is
+//! compressed, and stores the totals of each column.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ pub(super) enum Block {
     Sealed(Sealed),
 }
 
-/// In the order of their ends.
+/// The rows of an open block, sorted by window end.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Rows {
     pub ends: Vec<i64>,
@@ -55,7 +55,7 @@ impl Rows {
         }
     }
 
-    /// `keeps` gets the end and the origin of each row.
+    /// Keeps the rows for which `keeps(end, origin)` is true.
     pub fn retain(&mut self, keeps: impl Fn(i64, i64) -> bool) {
         let (width, mut kept) = (self.width(), 0);
         for row in 0..self.ends.len() {
@@ -80,7 +80,7 @@ impl Block {
         }
     }
 
-    /// The first and the last end; zeros without rows.
+    /// The first and the last window end, or zeros if the block is empty.
     pub fn extent(&self) -> (i64, i64) {
         match self {
             Block::Open(Rows { ends, .. }) => {
@@ -109,7 +109,7 @@ impl Block {
         });
         let columns: Box<[_]> = columns.collect();
         let (ends, origins) = (Integers::new(&rows.ends), Integers::new(&rows.origins));
-        // The block's group keeps a copy of the totals.
+        // Count the totals a second time, because the block's group keeps a copy of them.
         let each = columns
             .iter()
             .map(|it| it.0.heap_bytes() + size_of::<Totals>());
@@ -133,7 +133,7 @@ impl Block {
         }
     }
 
-    /// True if the end and the origin of each row pass the test.
+    /// True if `passes(end, origin)` holds for every row.
     pub fn all(&self, passes: impl Fn(i64, i64) -> bool) -> bool {
         let all = |ends: &[i64], origins: &[i64]| {
             let mut rows = ends.iter().zip(origins);
@@ -176,7 +176,7 @@ impl Block {
         }
     }
 
-    /// The ends and one column of some rows, compressed.
+    /// Returns a compressed copy of the window ends and one column of `rows`.
     pub fn copy_column(&self, rows: Range<usize>, column: usize) -> (Integers, Numbers) {
         if let Block::Sealed(sealed) = self
             && rows.len() == self.len()

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 const DIVISORS: [f64; 7] = [1.0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6];
 
-/// All arithmetic wraps, so any values can be stored.
+/// Delta-encoded integers. All arithmetic wraps, so any values can be stored.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Integers {
     len: usize,
@@ -19,7 +19,7 @@ pub(super) struct Integers {
     before: i64,
     delta_min: i64,
     unit: u64,
-    /// The same number of bytes for each value, little-endian.
+    /// The encoded deltas, little-endian and all of the same width.
     bytes: Box<[u8]>,
 }
 
@@ -38,7 +38,7 @@ impl Integers {
             0x100_0000..=0xffff_ffff => 4,
             _ => 8,
         };
-        // The first value has the smallest delta.
+        // Encode the first value as zero, which means `before` plus `delta_min`.
         let mut bytes = Vec::with_capacity(values.len() * width);
         bytes.resize(width, 0);
         for excess in excesses {
@@ -68,7 +68,7 @@ impl Integers {
         values
     }
 
-    /// Appends some of the values.
+    /// Appends the values at the positions `rows` to `out`.
     pub fn read(&self, rows: Range<usize>, out: &mut Vec<i64>) {
         read_range(rows, out, |out| self.decode(out, |value| value));
     }
@@ -107,13 +107,14 @@ impl Integers {
     }
 }
 
-/// NaN stands for no number, and loses its payload. All other values keep their bits.
+/// Compressed floats. NaN marks a missing number and loses its payload; all other values are stored
+/// bit for bit.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Numbers {
     Decimals {
         scaled: Integers,
         divisor: f64,
-        /// A bit for each NaN. Empty if there is none.
+        /// A bitmap of the NaN values. Empty if there are none.
         missing: Box<[u8]>,
     },
     Doubles(Box<[f64]>),
@@ -149,7 +150,7 @@ impl Numbers {
         }
     }
 
-    /// Appends some of the values.
+    /// Appends the values at the positions `rows` to `out`.
     pub fn read(&self, rows: Range<usize>, out: &mut Vec<f64>) {
         read_range(rows, out, |out| self.decode(out));
     }
@@ -179,7 +180,8 @@ impl Numbers {
     }
 }
 
-/// `None` unless dividing gives every value back. A NaN repeats a neighbour, to keep deltas small.
+/// Multiplies the values by `divisor` into integers. Returns `None` unless dividing restores every
+/// value exactly. A NaN is stored as its neighbour's value, to keep deltas small.
 fn scale(values: &[f64], divisor: f64) -> Option<Vec<i64>> {
     let round = |value: f64| (value * divisor + 0.5_f64.copysign(value)) as i64;
     let first = values.iter().find(|value| !value.is_nan());
@@ -197,7 +199,7 @@ fn scale(values: &[f64], divisor: f64) -> Option<Vec<i64>> {
     Some(scaled)
 }
 
-/// Keeps only these of the values that `decode` appends.
+/// Calls `decode` to append values to `out`, and keeps only those at the positions `rows`.
 fn read_range<T>(rows: Range<usize>, out: &mut Vec<T>, decode: impl FnOnce(&mut Vec<T>)) {
     let start = out.len();
     decode(out);

@@ -22,7 +22,7 @@ impl Samples {
     }
 }
 
-/// A compressed copy of such samples, for use after the table is unlocked.
+/// A compressed copy of [`Samples`], for use after the table is unlocked.
 #[derive(Debug)]
 pub(crate) struct PackedSamples(Vec<(Integers, Numbers)>);
 
@@ -53,7 +53,7 @@ impl PackedSamples {
 }
 
 impl Group {
-    /// `None` unless the table is packed.
+    /// Returns a compressed copy of a column's samples, or `None` if the table is not packed.
     pub(crate) fn packed_samples(
         &self,
         after: i64,
@@ -93,8 +93,8 @@ impl Group {
         all
     }
 
-    /// Passes on the samples in order, a block at a time, so that they stay in the CPU's cache.
-    /// `part` is memory to write in.
+    /// Calls `take` with the samples in order, one block at a time, so that they stay in the CPU
+    /// cache. `part` is a scratch buffer.
     pub(crate) fn scan(
         &self,
         after: i64,

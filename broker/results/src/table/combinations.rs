@@ -1,24 +1,24 @@
 //! Caches columns of a packed table that were combined over groups, window by window.
 //!
 //! Combining a month of many groups decodes millions of values, and the web UI repeats its requests
-//! every second. With the cache, a request combines only the windows that are new to it, and those
-//! from the oldest changed one on.
+//! every second. With the cache, a request combines only the uncached windows, and those from the
+//! oldest changed window onwards.
 
 use std::sync::PoisonError;
 
 use super::{Group, Samples, Table};
 
-/// The cache takes at most this fraction of the table's part of the budget, in addition to it.
+/// The cache may use `1 / SHARE` of the table's part of the budget, on top of that part.
 const SHARE: usize = 8;
 const ENTRIES_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Combinations {
-    /// The least recently used come first.
+    /// The cached columns, least recently used first.
     entries: Vec<Entry>,
     /// The oldest window end that has changed since the entries were last used.
     changed_from: Option<i64>,
-    /// The table's part of the budget.
+    /// The table's share of the memory budget for packed tables.
     budget_bytes: usize,
 }
 
@@ -29,7 +29,7 @@ struct Key {
     operation: usize,
 }
 
-/// Has the windows that end after `after` and at or before `until`.
+/// A cached combined column, for the windows that end after `after` and at or before `until`.
 #[derive(Debug)]
 struct Entry {
     key: Key,
@@ -63,7 +63,7 @@ impl Entry {
         (self.key.group_ids.len() + 2 * self.samples.ends.len()) * 8
     }
 
-    /// The range must overlap or touch that of the entry.
+    /// Extends the entry to cover the given range, which must overlap or adjoin its own.
     fn extend(&mut self, after: i64, until: i64, combine: impl Fn(i64, i64) -> Samples) {
         if after < self.after {
             let older = combine(after, self.after);
@@ -84,8 +84,8 @@ impl Entry {
 }
 
 impl Table {
-    /// Returns what `combine` makes of the windows that end after `after` and at or before `until`.
-    /// That must depend only on these groups of this table, the column and the operation.
+    /// Returns `combine(after, until)`, reusing cached windows. Its result must depend only on
+    /// `groups` of this table, `column` and `operation`, which form the cache key.
     pub(crate) fn combined(
         &self,
         groups: &[&Group],

@@ -1,8 +1,9 @@
 //! Results in memory: for each group its windows in the order of their ends, and the values of all
 //! columns as numbers.
 //!
-//! Without windows, a group has the changes of its row in their place, each as an empty span, and
-//! the JSON of its current row. A change holds until the next one. A deletion has only NaN.
+//! For a topic without windows, a group instead has the changes of its row, each as an empty span,
+//! and the JSON of its current row. A change is valid until the next one. A deletion is a change
+//! whose values are all NaN.
 //!
 //! A packed table has the same results in compressed blocks (`packed`), without the starts of
 //! their windows. It is read through `column`, and never leaves this crate.
@@ -30,7 +31,7 @@ pub(super) use column::{PackedSamples, Samples};
 use combinations::Combinations;
 use packed::{Layout, Packed};
 
-/// See the file's head.
+/// The results of a topic in memory, by group.
 #[derive(Debug, Default)]
 pub struct Table {
     columns: usize,
@@ -38,17 +39,17 @@ pub struct Table {
     rows: usize,
     /// True if the entries are changes of rows, not windows.
     has_changes: bool,
-    /// True if rows of one group and time stand beside each other.
+    /// True if rows with the same group and time coexist, instead of replacing each other.
     has_simultaneous_rows: bool,
     /// True if the JSON of each current row is kept.
     has_texts: bool,
     /// The memory that groups take besides their rows.
     group_bytes: usize,
-    /// The rows of a block; `None` unless the table is packed.
+    /// The number of rows per block; `None` unless the table is packed.
     block_rows: Option<usize>,
     /// The memory of all blocks.
     packed_bytes: usize,
-    /// How many groups a packed table has ever had.
+    /// The number of groups ever added to a packed table, from which they get their ids.
     groups_added: usize,
     combinations: Mutex<Combinations>,
 }
@@ -59,17 +60,19 @@ pub struct Group {
     /// The group columns as text.
     pub labels: Box<[Box<str>]>,
     windows: Vec<Span>,
-    /// The columns of the first window, then those of the second, and so on. NaN stands for what is
-    /// no number.
+    /// The columns of the first window, then those of the second, and so on. Values that are not
+    /// numbers are stored as NaN.
     values: Vec<f64>,
-    /// Without windows: the current row, unless it is deleted. Empty if texts are not kept.
+    /// Without windows: the JSON of the current row, or `None` if it is deleted. Empty unless the
+    /// table keeps JSON (`has_texts`).
     current: Option<Box<[u8]>>,
-    /// In a packed table, this takes the place of `windows` and `values`.
+    /// The compressed results of a packed table, used instead of `windows` and `values`.
     packed: Option<Box<Packed>>,
 }
 
 /// Identifies the record of a result within its topic: the offset times the number of partitions,
-/// plus the partition. A packed table keeps it in order to follow deletions.
+/// plus the partition. A packed table uses it to drop the results whose records were deleted from
+/// the log.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Origin(i64);
 
@@ -83,7 +86,7 @@ impl Origin {
     }
 }
 
-/// The time of a window, in milliseconds since the epoch.
+/// The start and end of a window, in milliseconds since the epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub start: i64,
@@ -91,10 +94,10 @@ pub struct Span {
     pub end: i64,
 }
 
-/// About what a group takes in the hash table and on the heap, without its text.
+/// The approximate memory of a group in the hash table and on the heap, without its strings.
 const GROUP_BYTES: usize = 160;
 
-/// Of a row's changes within such a time, only the last one is kept.
+/// Only the last change of a row within each period of this length is kept.
 const CHANGE_RESOLUTION_MS: i64 = 1_000;
 
 impl Table {
@@ -105,7 +108,7 @@ impl Table {
         }
     }
 
-    /// For a topic in which no row replaces another.
+    /// Creates a table for a topic in which no row replaces another.
     pub(super) fn of_simultaneous_rows(columns: usize) -> Table {
         Table {
             has_simultaneous_rows: true,
@@ -113,7 +116,7 @@ impl Table {
         }
     }
 
-    /// For a topic without windows.
+    /// Creates a table for a topic without windows.
     pub(super) fn of_changes(columns: usize) -> Table {
         Table {
             has_changes: true,
@@ -122,7 +125,7 @@ impl Table {
         }
     }
 
-    /// Makes an empty table of windows a packed one.
+    /// Converts an empty table of windows into a packed table.
     pub(super) fn packed(self, block_rows: usize) -> Table {
         Table {
             block_rows: Some(block_rows),
@@ -130,8 +133,8 @@ impl Table {
         }
     }
 
-    /// Replaces or deletes a group's row. The change counts no earlier than the one before it. Of
-    /// the changes up to `history_after`, only the last one is kept.
+    /// Replaces or deletes a group's row. If `time_ms` is before the group's previous change, that
+    /// change's time is used. Of the changes up to `history_after`, only the last one is kept.
     pub(super) fn change(
         &mut self,
         group: &str,
@@ -173,7 +176,7 @@ impl Table {
         self.has_texts
     }
 
-    /// Keeps only the numbers of rows from now on.
+    /// Drops the JSON of all rows and stops storing it, so that only their numbers are kept.
     pub(super) fn forget_texts(&mut self) {
         self.has_texts = false;
         for json in self
@@ -185,7 +188,7 @@ impl Table {
         }
     }
 
-    /// Removes arbitrary groups until the rest takes at most this memory.
+    /// Removes arbitrary groups until the table takes at most `bytes_max`.
     pub(super) fn forget_groups(&mut self, bytes_max: usize) {
         let names = Vec::from_iter(self.groups.keys().cloned());
         for name in names {
@@ -240,7 +243,7 @@ impl Table {
         }
     }
 
-    /// Like [`Table::put`], also for a packed table.
+    /// Like [`Table::put`], but also works for a packed table, which stores `origin`.
     pub(super) fn put_from(
         &mut self,
         origin: Origin,
@@ -321,7 +324,7 @@ impl Table {
         });
     }
 
-    /// `keeps` gets the end and the origin of each result. Removes the groups that then have none.
+    /// Keeps the results for which `keeps(end, origin)` is true, and removes empty groups.
     fn retain_packed(&mut self, keeps: impl Fn(i64, i64) -> bool) {
         (self.rows, self.packed_bytes) = (0, 0);
         self.combinations = Mutex::default();
@@ -338,7 +341,8 @@ impl Table {
         });
     }
 
-    /// Like [`Table::remove`], but of simultaneous rows it removes only one with these values.
+    /// Retracts a result like [`Table::remove`]. Among simultaneous rows, it removes only one row
+    /// that has these `values`.
     pub(super) fn take_back(&mut self, group: &str, end: i64, values: impl Iterator<Item = f64>) {
         if !self.has_simultaneous_rows {
             return self.remove(group, end);
@@ -362,7 +366,7 @@ impl Table {
         }
     }
 
-    /// Removes a result that was taken back.
+    /// Removes a retracted result.
     pub fn remove(&mut self, group: &str, window_end: i64) {
         if self.block_rows.is_some() {
             return self.change_packed(group, window_end, |packed| packed.remove(window_end));
@@ -375,8 +379,8 @@ impl Table {
         }
     }
 
-    /// Removes the windows that end at or before a time, and the groups that then have none. A
-    /// change that still holds at that time stays.
+    /// Removes the windows that end at or before `time_ms`, and the groups that become empty. A
+    /// row's change that is still current at that time is kept.
     pub fn forget_until(&mut self, time_ms: i64) {
         if self.block_rows.is_some() {
             return self.retain_packed(|end, _| end > time_ms);
@@ -411,7 +415,7 @@ impl Table {
         self.rows
     }
 
-    /// About the memory in use.
+    /// The approximate memory in use.
     pub fn bytes(&self) -> usize {
         if self.block_rows.is_some() {
             return self.packed_bytes + self.group_bytes;
@@ -436,7 +440,8 @@ fn group_bytes(name: &str, labels: &[Box<str>]) -> usize {
 }
 
 impl Group {
-    /// The place of the window with this end, or where it would go. Most windows are the last.
+    /// Searches for the window with this end, like `binary_search`. It checks the last window
+    /// first, since most results are for the newest one.
     fn position(&self, end: i64) -> Result<usize, usize> {
         match self.windows.last() {
             Some(last) if last.end == end => Ok(self.windows.len() - 1),

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use super::block::{Block, Rows};
 use super::totals::Totals;
 
-/// What all groups of a table have in common.
+/// The block parameters that all groups of a table share.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Layout {
     pub columns: usize,
@@ -23,7 +23,7 @@ pub(super) struct Layout {
 pub(super) struct Packed {
     /// Unique among all groups that the table has ever had.
     pub id: usize,
-    /// In the order of their ends. None is empty.
+    /// The blocks, sorted by window end. No block is empty.
     blocks: Vec<Block>,
     rows: usize,
     bytes: usize,
@@ -43,7 +43,7 @@ impl Packed {
         &self.blocks
     }
 
-    /// Takes the [`Packed::blocks`] of an earlier process.
+    /// Restores the [`Packed::blocks`] that an earlier process saved.
     pub fn restore(&mut self, blocks: Vec<Block>) {
         self.blocks = blocks;
         self.count();
@@ -57,13 +57,13 @@ impl Packed {
         self.bytes
     }
 
-    /// The first and the last end.
+    /// The first and the last window end.
     pub fn extent(&self) -> Option<(i64, i64)> {
         let (first, last) = (self.blocks.first()?, self.blocks.last()?);
         Some((first.extent().0, last.extent().1))
     }
 
-    /// Adds a result, or replaces the one with the same end. `values` has one for each column.
+    /// Adds a result, or replaces the one with the same window end. `values` has one per column.
     pub fn put(
         &mut self,
         layout: Layout,
@@ -91,7 +91,8 @@ impl Packed {
             self.rows += 1;
         }
         self.bytes += block.heap_bytes();
-        // The newest windows stay open, because they are the ones that get revised.
+        // Split only once the block is an eighth over its size. That keeps the newest windows,
+        // which are the ones that get revised, in an open block.
         if block.len() > layout.block_rows + layout.block_rows / 8 {
             let kept = match is_last {
                 true => layout.block_rows,
@@ -113,7 +114,8 @@ impl Packed {
         self.settle(Some(at));
     }
 
-    /// Removes one row with this end whose values are accepted. Such rows may span several blocks.
+    /// Removes one row with this window end whose values satisfy `is_it`. Rows with the same end
+    /// may span several blocks.
     pub fn remove_one(&mut self, end: i64, width: usize, is_it: impl Fn(&[f64]) -> bool) {
         let first = (self.blocks).partition_point(|block| block.extent().1 < end);
         let blocks = self.blocks[first..].iter_mut();
@@ -131,7 +133,7 @@ impl Packed {
         self.settle(Some(first));
     }
 
-    /// `keeps` gets the end and the origin of each row.
+    /// Keeps the rows for which `keeps(end, origin)` is true.
     pub fn retain(&mut self, keeps: impl Fn(i64, i64) -> bool) {
         for block in &mut self.blocks {
             if block.all(|end, origin| !keeps(end, origin)) {
@@ -152,7 +154,7 @@ impl Packed {
         blocks.map(move |block| (block, block.within(after, until)))
     }
 
-    /// Covers the rows that end after `after` and at or before `until`.
+    /// A column's totals over the rows that end after `after` and at or before `until`.
     pub fn totals(&self, after: i64, until: i64, column: usize) -> Totals {
         let copy = || self.blocks.iter().flat_map(Block::totals).collect();
         let mut stored = &self.totals.get_or_init(copy)[..];
@@ -194,7 +196,7 @@ impl Packed {
         at
     }
 
-    /// Seals all blocks but this one and the last, and drops empty ones.
+    /// Seals all blocks except the one at `open` and the last, and drops empty blocks.
     fn settle(&mut self, open: Option<usize>) {
         let last = self.blocks.len().saturating_sub(1);
         for (at, block) in self.blocks.iter_mut().enumerate().take(last) {
@@ -206,7 +208,8 @@ impl Packed {
         self.count();
     }
 
-    /// Must follow every change of which blocks there are, or which are sealed.
+    /// Recounts rows and bytes, and clears the cached totals. Call this whenever blocks are added,
+    /// removed, opened or sealed.
     fn count(&mut self) {
         self.totals.take();
         self.rows = self.blocks.iter().map(Block::len).sum();

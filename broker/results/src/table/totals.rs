@@ -1,11 +1,11 @@
-//! What a column's values in consecutive windows add up to.
+//! The sum, minimum, maximum and last value of a column over consecutive windows.
 
 use serde::{Deserialize, Serialize};
 
-/// Each number is NaN if the windows have none.
+/// A column's totals over some windows. Each `f64` is NaN if the windows have no number.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Totals {
-    /// Includes the windows without a number.
+    /// The number of windows, including those whose value is not a number.
     pub rows: usize,
     pub sum: f64,
     pub min: f64,

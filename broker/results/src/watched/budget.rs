@@ -1,6 +1,6 @@
-//! The memory that all packed tables share. Any of them may take what the others leave. If they
-//! take too much together, the largest ones lose their oldest windows, first those of past
-//! ranges and then those that follow their topics.
+//! The memory budget that all packed tables share. Any table may use what the others leave free.
+//! When they exceed the budget together, the largest tables evict their oldest windows: first
+//! tables of past time ranges, then live tables, which follow the ends of their topics.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 use super::Watched;
 use crate::lock;
 
-/// Tables of past ranges may take this part of the memory even if other tables must shrink for it.
+/// Tables of past ranges may use `1 / PAST_SHARE` of the budget even if live tables must shrink.
 const PAST_SHARE: usize = 8;
 
 pub(crate) struct Budget {
@@ -24,7 +24,7 @@ impl Budget {
         }
     }
 
-    /// The table counts until it is dropped.
+    /// Counts the table against the budget until it is dropped.
     pub fn add(&self, table: &Arc<Watched>) {
         let mut tables = lock(&self.tables);
         tables.retain(|table| table.strong_count() > 0);
@@ -39,8 +39,8 @@ impl Budget {
         bytes <= self.bytes_max as u64
     }
 
-    /// Whether the free memory covers what a table has lost. Half of all memory always counts as
-    /// enough, because the losses add up for as long as a table does not fit.
+    /// True if the free memory can hold the `lost_bytes` that a table has evicted. Half of the
+    /// budget always suffices, because `lost_bytes` keeps growing while a table does not fit.
     pub(super) fn has_room_for(&self, lost_bytes: usize) -> bool {
         self.bytes_max.saturating_sub(self.used_bytes()) >= lost_bytes.min(self.bytes_max / 2)
     }
@@ -51,7 +51,7 @@ impl Budget {
         (self.bytes_max as u128 * bytes as u128 / used as u128) as usize
     }
 
-    /// The tables that must shrink, each with the size that it may have.
+    /// The tables that must shrink, each with its size limit.
     pub(super) fn oversized(&self) -> Vec<(Arc<Watched>, usize)> {
         let tables = self.sizes().into_iter();
         let (live, past): (Vec<_>, Vec<_>) = tables.partition(|(_, table)| table.until.is_none());
@@ -65,7 +65,7 @@ impl Budget {
     }
 }
 
-/// Takes tables with their sizes, and returns those that must shrink with their limits.
+/// Given tables with their sizes, returns those that must shrink, each with its size limit.
 fn limits<T>(live: Vec<(usize, T)>, past: Vec<(usize, T)>, bytes_max: usize) -> Vec<(T, usize)> {
     let total = |tables: &[(usize, T)]| tables.iter().map(|(bytes, _)| *bytes).sum::<usize>();
     let left = bytes_max.saturating_sub(total(&live));

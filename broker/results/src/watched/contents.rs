@@ -5,14 +5,14 @@ use streamgauge_physical_plan::plan::StoredResult;
 use crate::table::{Origin, Span, Table};
 use crate::topic::ResultTopic;
 
-/// What is in memory of a topic.
+/// The cached results of a topic, and how complete they are.
 pub struct Contents {
     pub table: Table,
-    /// The results of all windows that end after this time are there.
+    /// The table has all results of the windows that end after this time.
     pub complete_after: i64,
-    /// True if there are older results that did not fit.
+    /// True if older results were left out because they did not fit into memory.
     pub is_cut: bool,
-    /// True if there are groups that did not fit.
+    /// True if some groups were left out because they did not fit into memory.
     pub lacks_groups: bool,
     /// `None` if the job does not report its progress.
     pub progress: Option<Progress>,
@@ -23,15 +23,15 @@ pub struct Contents {
 pub struct Progress {
     /// The job's watermark.
     pub watermark: i64,
-    /// Windows that are over at this time have results. On a quiet stream, that is by the clock and
-    /// after the watermark.
+    /// The time up to which the job has emitted its windows. On a quiet stream, it follows the
+    /// clock and is ahead of the watermark.
     pub reported: i64,
-    /// True if the job gets no records.
+    /// True if the job is receiving no records.
     pub is_quiet: bool,
 }
 
 impl Contents {
-    /// With `block_rows`, the table is packed.
+    /// Creates empty contents. The table is packed if `block_rows` is given.
     pub(super) fn new(
         topic: &ResultTopic,
         complete_after: i64,
@@ -56,7 +56,7 @@ impl Contents {
         }
     }
 
-    /// `group` is a scratch buffer.
+    /// Applies a window's result or retraction to the table. `group` is a scratch buffer.
     pub(super) fn take(&mut self, result: &StoredResult<'_>, origin: Origin, group: &mut String) {
         if result.window_end <= self.complete_after {
             return;
@@ -93,8 +93,8 @@ impl Contents {
         }
     }
 
-    /// Frees at least an eighth of the memory, by giving up the oldest changes, then the texts of
-    /// rows, then rows.
+    /// Shrinks a table of changes to 7/8 of `bytes_max`, by evicting the oldest changes, then the
+    /// JSON of rows, then whole rows.
     pub(super) fn shrink_changes(&mut self, bytes_max: usize) {
         let wanted_bytes = bytes_max / 8 * 7;
         while self.table.bytes() > wanted_bytes
@@ -120,8 +120,8 @@ impl Contents {
         self.complete_after = self.complete_after.max(time_ms);
     }
 
-    /// Gives up the oldest windows if the contents take too much memory, and new groups if even the
-    /// last window takes too much. In that case, returns its end.
+    /// Evicts the oldest windows until the table fits into `bytes_max`. If the last window alone is
+    /// too large, stops accepting new groups and returns that window's end.
     pub(super) fn fit(&mut self, bytes_max: usize) -> Option<i64> {
         while self.table.bytes() > bytes_max
             && let Some((first, last)) = self.table.extent()

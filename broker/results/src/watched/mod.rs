@@ -1,10 +1,12 @@
 //! Caches a topic's results for a time range, for as long as they are requested.
 //!
-//! No task follows the topic. A request reads the records appended since the previous one, and
-//! requests shortly after it reuse that work. Requests are cancel safe: the next one continues.
+//! No background task tails the topic. A request reads the records appended since the previous one,
+//! and requests shortly after it reuse that work. Requests are cancel safe: the next one resumes
+//! the work.
 //!
-//! A packed table holds far more results, and may be kept for as long as the broker runs. So it is
-//! changed on blocking threads, follows deletions from the log, and shares a [`Budget`].
+//! A packed (compressed) table holds far more results, and may be kept for as long as the broker
+//! runs. So it is updated on blocking threads, drops results that are deleted from the log, and
+//! shares a [`Budget`] with the other packed tables.
 
 mod budget;
 mod progress;
@@ -36,11 +38,11 @@ pub(super) use progress::progress;
 use state::{Place, State};
 pub(super) use sweep::sweep;
 
-/// The most results that are read for one table. Of a longer stretch, the last ones are read.
+/// The maximum number of results to load into one table. If a range has more, the newest are read.
 const RECORDS_MAX: i64 = 2_000_000;
 const PACKED_RECORDS_MAX: i64 = 10_000_000;
-/// A topic without windows is read from its start. A request gives up after so many of its records,
-/// and the next one continues.
+/// The maximum number of records that one request reads from a topic without windows, which is read
+/// from its start. The request then fails, and the next one resumes from there.
 pub(super) const REPLAYED_MAX: usize = 5_000_000;
 
 const READS_IN_FLIGHT_MAX: usize = 16;
@@ -48,10 +50,11 @@ const READS_IN_FLIGHT_MAX: usize = 16;
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a packed table checks the start offsets of its partitions.
 const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// A packed table that did not fit is read again at most this often, if memory has become free.
+/// The minimum interval between reloads of a packed table that did not fit. A reload also needs
+/// free memory.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(600);
 
-/// How a packed table is kept.
+/// The block size, memory budget and disk cache of a packed table.
 #[derive(Clone)]
 pub(super) struct Packing {
     pub block_rows: usize,
@@ -59,19 +62,20 @@ pub(super) struct Packing {
     pub cache: Arc<OnceLock<Arc<Cache>>>,
 }
 
-/// What a request needs of a table.
+/// The results that a request needs from a table.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
-    /// The results of windows that end after this time.
+    /// The request needs the results of the windows that end after this time.
     pub after_ms: i64,
-    /// If the table must be read anew, it goes back so much further, for later requests.
+    /// If the table must be reloaded, load this much extra history for later requests.
     pub spare_ms: i64,
     pub now_ms: i64,
-    /// The memory of a table that is not packed.
+    /// The memory limit of a table that is not packed.
     pub bytes_max: usize,
 }
 
-/// The right to use the state. Work on a blocking thread keeps it if its request is cancelled.
+/// The permit for exclusive access to the state. Work on a blocking thread holds a clone, so the
+/// permit stays held if the request is cancelled.
 type Turn = Arc<Option<OwnedSemaphorePermit>>;
 
 /// The cached results of a topic in one time range.
@@ -79,21 +83,21 @@ pub(super) struct Watched {
     topic: Arc<ResultTopic>,
     logs: Vec<PartitionReader>,
     revisions: Arc<RevisionIndex>,
-    /// Results end at or before this time; `None` follows the end of the topic.
+    /// Only windows that end at or before this time are cached; `None` tails the topic.
     until: Option<i64>,
     packing: Option<Packing>,
-    /// Held by whoever uses the state, so that no task blocks on its mutex.
+    /// Serialises access to `state`, so that no task blocks on its mutex.
     turn: Arc<Semaphore>,
     state: Mutex<State>,
     /// [`Contents::complete_after`] after the latest request.
     reach_ms: AtomicI64,
-    /// The time that the job was last asked to report.
+    /// The time up to which the job was last requested to emit windows.
     requested_ms: AtomicI64,
     /// The size of a packed table, for its budget.
     bytes: AtomicUsize,
 }
 
-/// Contents that stay as they are until they are taken.
+/// Refreshed contents. This holds the [`Turn`], so they cannot change until they are read.
 pub(super) struct Refreshed {
     watched: Arc<Watched>,
     _turn: Turn,
@@ -130,7 +134,8 @@ impl Watched {
     }
 
     pub(super) fn is_of(&self, topic: &Arc<ResultTopic>) -> bool {
-        // Only a series view depends on more than its own topic.
+        // Equal derived topics suffice, except for a series view, which depends on other topics
+        // too.
         let is_plain = |it: &ResultTopic| !it.plan.is_series_view();
         Arc::ptr_eq(&self.topic, topic)
             || self.topic.derived == topic.derived && is_plain(&self.topic) && is_plain(topic)
@@ -140,24 +145,26 @@ impl Watched {
         self.topic.is_table()
     }
 
-    /// True if the latest request found everything that ends after this time.
+    /// True if, after the latest request, the table had all windows that end after `after_ms`.
     pub(super) fn reaches(&self, after_ms: i64) -> bool {
         self.reach_ms.load(Ordering::Relaxed) <= after_ms
     }
 
-    /// True unless the table is being read anew.
+    /// False until the table has been loaded, and while it is being reloaded.
     pub(super) fn is_loaded(&self) -> bool {
         self.reaches(i64::MAX - 1)
     }
 
-    /// Reads what is new. The contents then go back as far as wanted, unless that is too much.
+    /// Reads new records, and reloads the table if it lacks wanted history. Afterwards the contents
+    /// cover the wanted range, unless that exceeds the limits.
     pub(super) async fn refresh(
         self: Arc<Self>,
         cluster: &dyn JobCluster,
         wanted: Wanted,
     ) -> Result<Refreshed, ResultsError> {
         let turn = Arc::new(Arc::clone(&self.turn).acquire_owned().await.ok());
-        // If this request is cancelled, the next one must keep what has been loaded for it.
+        // Record the range first, so that if this request is cancelled, the next one does not evict
+        // what it has loaded.
         self.lock().note_wish(wanted.after_ms, wanted.now_ms);
         if self.must_begin(wanted.after_ms) {
             self.reach_ms.store(i64::MAX, Ordering::Relaxed);
@@ -195,7 +202,7 @@ impl Watched {
         })
     }
 
-    /// True if older results must be read, and may fit.
+    /// True if the table must be loaded from scratch: it lacks wanted results, and they may fit.
     fn must_begin(&self, after_ms: i64) -> bool {
         let state = self.lock();
         let has_room_again = || {
@@ -208,7 +215,8 @@ impl Watched {
         lacks_results && (!state.contents.is_cut || has_room_again())
     }
 
-    /// Changes the contents. A packed table does so on a blocking thread, and keeps its budget.
+    /// Runs `change` on the state. For a packed table, it does so on a blocking thread, and then
+    /// enforces the shared memory budget.
     async fn change<T: Send + 'static>(
         self: &Arc<Self>,
         turn: &Turn,
@@ -227,7 +235,7 @@ impl Watched {
             state.contents.table.size_cache(budget.part_for(bytes));
             drop(state);
             for (table, bytes_max) in budget.oversized() {
-                // A table that is in use shrinks at its own next change.
+                // Skip tables that other requests are using. They shrink at their next change.
                 let turn = table.turn.try_acquire();
                 if turn.is_ok() || Arc::ptr_eq(&table, &watched) {
                     table.shrink(bytes_max);
@@ -238,7 +246,7 @@ impl Watched {
         changing.await
     }
 
-    /// The caller must hold the [`Turn`].
+    /// Evicts results until the table fits into `bytes_max`. The caller must hold the [`Turn`].
     fn shrink(&self, bytes_max: usize) {
         let mut state = self.lock();
         let before = state.contents.table.bytes();
@@ -251,7 +259,7 @@ impl Watched {
         (self.reach_ms).fetch_max(state.contents.complete_after, Ordering::Relaxed);
     }
 
-    /// Starts anew, with what ends after `after_ms`.
+    /// Clears the table, and sets the offsets from which to load the windows after `after_ms`.
     async fn begin(self: &Arc<Self>, turn: &Turn, after_ms: i64) -> Result<(), ResultsError> {
         let places = self.logs.iter().map(|log| self.place(log, after_ms));
         let mut places = self.of_all(join_all(places).await)?;
@@ -261,14 +269,15 @@ impl Watched {
         let is_cut = total > records_max && !self.is_table();
         for (place, log_end) in &mut places {
             if is_cut {
-                // The same share of each partition goes back to about the same time.
+                // Read the same fraction of each partition, so that all start at about the same
+                // time.
                 let kept = i128::from(place.records()) * i128::from(records_max);
                 let kept = i64::try_from(kept / i128::from(total)).unwrap_or(records_max);
                 place.next_offset = place.end_offset - kept;
                 place.is_cut = true;
             }
             if place.end_offset >= *log_end || self.topic.has_distant_revisions() {
-                // What comes later is wanted as well, be it new results or revisions.
+                // Read to the end of the log, since later records may be new results or revisions.
                 place.end_offset = i64::MAX;
             }
         }
@@ -286,15 +295,16 @@ impl Watched {
         Ok(())
     }
 
-    /// Where the wanted results of a partition are, and the end of its log.
+    /// Returns the offset range of a partition's wanted results, and its log end offset.
     async fn place(&self, log: &PartitionReader, after_ms: i64) -> Result<(Place, i64), LogError> {
-        // The timestamp of a result is the last millisecond of its window. A current row may be
-        // anywhere.
+        // A result's timestamp is the last millisecond of its window. A topic without windows is
+        // read from its start, because a current row may be anywhere in it.
         let from_ms = if self.is_table() { i64::MIN } else { after_ms };
         let next_offset = log.offset_at(from_ms).await?;
         let log_end = log.offset_at(i64::MAX).await?;
         let end_offset = match self.until {
-            // Only the first results count towards the limit. The revisions are read as well.
+            // Only the first results count towards the record limit. `begin` then extends the range
+            // to include the revisions.
             Some(until) if self.topic.has_distant_revisions() => log.offset_at(until).await?,
             Some(until) if !self.is_table() => self.topic.end_with_revisions(log, until).await?,
             _ => log_end,
@@ -308,7 +318,7 @@ impl Watched {
         Ok((place, log_end))
     }
 
-    /// Reads a chunk of each partition in turn, until all are at their ends.
+    /// Reads chunks from the partitions in round-robin order, until all are fully read.
     async fn read_on(self: &Arc<Self>, turn: &Turn, wanted: Wanted) -> Result<(), ResultsError> {
         self.lock().begin_request(wanted.now_ms);
         let mut unread = Vec::from_iter(0..self.logs.len());
@@ -334,7 +344,7 @@ impl Watched {
         Ok(())
     }
 
-    /// `None` at the end of what is wanted of the partition.
+    /// Reads a partition's next chunk. Returns `None` at the end of its wanted range.
     async fn read_chunk(&self, at: usize) -> Result<Option<Chunk>, LogError> {
         let place = self.lock().places.get(at).copied();
         let place = place.filter(|place| place.records() > 0);
@@ -346,7 +356,7 @@ impl Watched {
             .revisions
             .read(&self.topic, (at, log), place.next_offset, until_ms);
         let chunk = match reading.await {
-            // The oldest results were removed meanwhile.
+            // The oldest results have been deleted, so skip to the log start offset.
             Err(LogError::OutOfRange { start_offset, .. }) => {
                 self.lock().trimmed_at = Instant::now();
                 Chunk {
@@ -360,8 +370,8 @@ impl Watched {
         Ok((chunk.next_offset > place.next_offset).then_some(chunk))
     }
 
-    /// Removes the results from a packed table that retention or a client has deleted. Any other
-    /// table is read anew if a reset has deleted its rows.
+    /// Removes from a packed table the results that retention or a client has deleted. An unpacked
+    /// table is instead marked for reloading if a reset has deleted its rows.
     async fn follow_deletions(self: &Arc<Self>, turn: &Turn) -> Result<(), ResultsError> {
         let checked_at = self.lock().deletions_checked_at;
         let versions = self.topic.derived.versions.all();
@@ -390,7 +400,7 @@ impl Watched {
         Ok(())
     }
 
-    /// The values of all partitions, or the error of one of them.
+    /// Collects the values of all partitions, or returns the first partition's error.
     fn of_all<T>(&self, partitions: Vec<Result<T, LogError>>) -> Result<Vec<T>, ResultsError> {
         let values = (0..).zip(partitions).map(|(partition, value)| {
             value.map_err(|error| self.topic.unreadable(partition, error))
@@ -404,7 +414,7 @@ impl Refreshed {
         self.watched.packing.is_some()
     }
 
-    /// The time after which the contents have every result.
+    /// The time after which the contents are complete; `i64::MAX` if they lack groups.
     pub(super) fn reach_ms(&self) -> i64 {
         let contents = &self.watched.lock().contents;
         if contents.lacks_groups {
@@ -414,7 +424,8 @@ impl Refreshed {
         }
     }
 
-    /// A history must be newer than this to know of all deletions that the contents reflect.
+    /// When deletions from the log were last applied to the contents. A `History` must be newer
+    /// than this to include them all.
     pub(super) fn trimmed_at(&self) -> Instant {
         self.watched.lock().trimmed_at
     }

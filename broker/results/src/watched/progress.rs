@@ -1,7 +1,7 @@
-//! Asks a job how far its results are complete.
+//! Queries a job for the time up to which its results are complete.
 //!
-//! A quiet job reports a window without records only if somebody waits for it. Alert rules do, and
-//! so do charts. Otherwise a source that has stopped would keep its last count.
+//! A quiet job emits a window without records only on request. Alert rules request that, and so do
+//! charts. Otherwise a source that has stopped would keep showing its last count.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::topic::ResultTopic;
 const PATIENCE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The job is to report up to `wanted_ms` if that depends on its clock alone.
+/// Returns the job's progress, or `None` if it is unavailable. Also requests that the job emit
+/// windows up to `wanted_ms`, if that depends only on its clock.
 pub(crate) async fn progress(
     topic: &ResultTopic,
     cluster: &dyn JobCluster,
@@ -45,8 +46,9 @@ pub(crate) async fn progress(
 }
 
 impl Refreshed {
-    /// Asks for the next window if it is over by the clock, and ends by `until_ms`. Returns true if
-    /// the job has reported it, so that the contents need another refresh.
+    /// Requests that the job emit its next window, if that has ended by the clock and ends by
+    /// `until_ms`. Returns true if the job has emitted it, so that the contents need another
+    /// refresh.
     pub(crate) async fn request_report(
         &self,
         cluster: &dyn JobCluster,
@@ -60,13 +62,14 @@ impl Refreshed {
         };
         let last_ms = topic.next_end(known.reported.saturating_add(1)) - 1;
         let wanted_ms = plan.finality().needed_ms(last_ms);
-        // The job keeps only the latest wish, so one that is not due would delay those of rules.
+        // Request only a window that is due. The job keeps just the latest request, so a premature
+        // one would delay those of alert rules.
         let delay_ms = (plan.max_out_of_orderness_ms).saturating_add(plan.result_delay_ms());
         let is_due = wanted_ms.saturating_add(delay_ms) < now_ms;
         if !is_due || last_ms >= until_ms || topic.step_ms(last_ms).is_none() {
             return false;
         }
-        // A job that cannot report delays only the first request.
+        // Poll only on the first request for this time, so that a stalled job delays no others.
         let is_new = watched.requested_ms.swap(wanted_ms, Ordering::Relaxed) != wanted_ms;
         let began_at = Instant::now();
         while let Some(progress) = progress(topic, cluster, wanted_ms).await {

@@ -1,8 +1,8 @@
-//! Saves a packed table that follows its topic, and restores it.
+//! Saves a live packed table to the disk cache, and restores it.
 //!
-//! A saved table is the topic up to an offset in each partition. So reading on from there brings
-//! all revisions, provided that the logs are still the same, and that compaction has removed no
-//! tombstone since.
+//! A saved table reflects the topic up to an offset in each partition. So reading from those
+//! offsets yields all later revisions, provided that the logs are still the same, and that
+//! compaction has removed no tombstone since.
 
 use std::io;
 use std::sync::Arc;
@@ -21,24 +21,28 @@ use super::{Contents, Turn, Wanted, Watched};
 use crate::blocking::blocking;
 use crate::cache::{Cache, Frames};
 
-/// A table is saved again once it has read this part of its size, and at least so many records.
+/// A table is saved again once the new records reach `1 / UNSAVED_PARTS` of its rows, and at least
+/// `UNSAVED_RECORDS_MIN`.
 const UNSAVED_PARTS: usize = 32;
 const UNSAVED_RECORDS_MIN: usize = if cfg!(test) { 20 } else { 20_000 };
-/// A table of this time range replaces a saved one of any range. It is the web UI's longest.
+/// A table that covers this much time may replace a saved one of any range. It is the web UI's
+/// longest range.
 const RANGE_MS_ENOUGH: i64 = 30 * 86_400_000;
 
-/// The first payload of a file. Each further one is a group.
+/// The first frame of a cache file. Each further frame holds one group.
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Header {
-    /// All that decides how a record is read.
+    /// A fingerprint of everything that determines how a record is interpreted.
     meaning: String,
     saved: Saved,
-    /// By partition: the first and the next offset, and the checksum of the batch before that.
+    /// For each partition: the first offset, the next offset to read, and the checksum of the batch
+    /// before the next offset.
     places: Vec<(i64, i64, Option<u32>)>,
 }
 
 impl Header {
-    /// Blocks. The frames are at the first group.
+    /// Opens a topic's cache file, with blocking I/O. Returns its header, and its frames positioned
+    /// at the first group.
     pub fn open(cache: &Cache, topic_id: Uuid) -> io::Result<(Header, Frames)> {
         let mut frames = cache.open(topic_id)?;
         let header = postcard::from_bytes(&frames.read()?.unwrap_or_default());
@@ -54,12 +58,12 @@ impl Header {
     }
 }
 
-/// The extent of a saved table.
+/// The time range and the log position that a saved table covers.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Saved {
     at_ms: i64,
     complete_after: i64,
-    /// The sum of the next offsets.
+    /// The sum of the next offsets of all partitions.
     position: i64,
 }
 
@@ -84,7 +88,7 @@ impl Watched {
         format!("{partitions} {skips_groups} {groups:?} {columns:?} {text}")
     }
 
-    /// Call this when the table has been read to the end of its topic.
+    /// Saves the table to disk if that is due. Call this after reading to the end of the topic.
     pub(super) async fn save_if_due(
         self: &Arc<Self>,
         turn: &Turn,
@@ -124,7 +128,7 @@ impl Watched {
         }
     }
 
-    /// Returns false if the table must be read from its topic.
+    /// Restores the table from the disk cache. Returns false if it must be read from its topic.
     pub(super) async fn restore(
         self: &Arc<Self>,
         turn: &Turn,
@@ -169,7 +173,8 @@ impl Watched {
         for (log, (_, next_offset, checksum)) in self.logs.iter().zip(&header.places) {
             let is_same =
                 checksum.is_some() && checksum_before(log, *next_offset).await == *checksum;
-            // The results of a partition that has lost them all are dropped anyway.
+            // Reject the file if the log has changed, unless all saved results of the partition
+            // have been deleted: those are dropped anyway.
             if !is_same && log.offset_at(i64::MIN).await.map_err(io::Error::other)? < *next_offset {
                 return Ok(false);
             }
@@ -183,7 +188,7 @@ impl Watched {
 }
 
 impl State {
-    /// The table's extent and places, if it is worth saving.
+    /// Returns the table's extent and read positions if it should be saved.
     fn unsaved(&self, now_ms: i64, age_ms_max: i64) -> Option<(Saved, Vec<Place>)> {
         const RENEWAL_MS_MIN: i64 = 600_000;
         let (before, contents) = (self.saved, &self.contents);
@@ -215,7 +220,7 @@ impl State {
         mut frames: Frames,
     ) -> io::Result<()> {
         let block_rows = watched.packing.as_ref().map(|it| it.block_rows);
-        // Without places, the table counts as unread if this fails.
+        // Leave `places` empty for now, so that the table counts as unread if restoring fails.
         self.begin(
             Vec::new(),
             Contents::new(&watched.topic, header.saved.complete_after, block_rows),
@@ -242,7 +247,8 @@ impl State {
     }
 }
 
-/// The checksum of the batch that ends at an offset. A restore or a recovery may have replaced it.
+/// The checksum of the batch just before `offset`. It detects whether a restore or a recovery has
+/// replaced that batch.
 async fn checksum_before(log: &PartitionReader, offset: i64) -> Option<u32> {
     let chunk = log
         .read(Some(offset - 1).filter(|it| *it >= 0)?, 1)

@@ -13,44 +13,44 @@ use crate::batches::read_results;
 use crate::table::Origin;
 use crate::topic::ResultTopic;
 
-/// About how long old results are kept after the last request for them.
+/// Approximately how long old results are kept after the last request for them.
 const WISH_MEMORY: Duration = Duration::from_secs(60);
 
 pub(super) struct State {
     reader: ResultReader,
     pub contents: Contents,
     memory: CacheCharge,
-    /// By partition. Empty before the first query.
+    /// The read position of each partition. Empty before the first query.
     pub places: Vec<Place>,
     pub refreshed_at: Option<Instant>,
-    /// The time of the request that reads, and how many records it has read.
+    /// The time of the current request, and the number of records that it has read.
     now_ms: i64,
     pub records_read: usize,
     wishes: Wishes,
-    /// The end of the window whose groups did not all fit.
+    /// The end of the window whose groups did not all fit into memory.
     pub overfull_end: Option<i64>,
     pub deletions_checked_at: Option<Instant>,
     pub saved: Saved,
-    /// True if results were deleted since, so that the sweep deletes the file.
+    /// True if results were deleted since the last save, so the sweep will delete the file.
     pub is_saved_stale: bool,
     /// When a packed table last had to shrink.
     pub shrunk_at: Option<Instant>,
-    /// What a packed table has given up since it last fitted. A reload that does not fit adds to
-    /// this, so the next one needs more free memory.
+    /// The bytes that a packed table has evicted since it last fitted. A reload that does not fit
+    /// adds to this, so the next one needs more free memory.
     pub lost_bytes: usize,
-    /// When the contents last took on the start offsets of the logs. They may lack deleted results
-    /// that an older history does not know of.
+    /// When the logs' start offsets were last applied to the contents. A `History` read before then
+    /// may not reflect the results that were dropped.
     pub trimmed_at: Instant,
 }
 
-/// Where a partition is read.
+/// The offset range to read from a partition, and the current position in it.
 #[derive(Clone, Copy)]
 pub(super) struct Place {
     /// The table has no results from before this offset.
     pub start_offset: i64,
     pub next_offset: i64,
     pub end_offset: i64,
-    /// True until the first result is there, if older ones were left out.
+    /// True if older results were skipped. Reset when the first result has been read.
     pub is_cut: bool,
 }
 
@@ -102,7 +102,7 @@ impl State {
         }
     }
 
-    /// Starts anew.
+    /// Replaces the contents and read positions, to start a new load.
     pub fn begin(&mut self, places: Vec<Place>, contents: Contents) {
         (self.places, self.contents, self.saved) = (places, contents, Saved::default());
         (self.refreshed_at, self.shrunk_at, self.overfull_end) = (None, None, None);
@@ -136,14 +136,15 @@ impl State {
             .map_err(|shortage| LogError::Outage(Outage::WorkingMemory, shortage.to_string()))
     }
 
-    /// The size of a table leaves out the spare capacity of its vectors, and its cached totals.
+    /// Charges the table to the working memory budget. It adds 50%, because the table's size
+    /// excludes the spare capacity of its vectors and its cached totals.
     pub fn charge(&mut self) -> Result<(), Shortage> {
         self.memory.set(self.contents.table.bytes() / 2 * 3)
     }
 
-    /// Call this after the table may have shrunk.
+    /// Releases unused working memory. Call this after the table may have shrunk.
     pub fn release_memory(&mut self) {
-        // Only growth can fail.
+        // Ignore the result: only growing the charge can fail.
         let _ = self.charge();
     }
 
@@ -162,7 +163,7 @@ impl State {
         let mut group = String::new();
         read_results(&mut self.reader, slices, |result| {
             self.records_read += 1;
-            // A row whose event time is ahead of the clock is current all the same.
+            // Clamp to the clock: a row whose event time is in the future is still current.
             let time_ms = result.timestamp().min(self.now_ms);
             if result.offset >= offset && until.is_none_or(|until| time_ms <= until) {
                 self.contents.take_change(result, time_ms, &mut group);
@@ -185,7 +186,7 @@ impl State {
         let mut place = self.places.get_mut(at);
         let mut group = String::new();
         read_results(&mut self.reader, slices, |result| {
-            // The first batch may begin with deleted records.
+            // Skip records before `offset`: the first batch may begin with deleted records.
             if result.offset < offset {
                 return;
             }
@@ -195,7 +196,7 @@ impl State {
                 contents.complete_after = contents.complete_after.max(result.window_end);
             }
             if until.is_none_or(|until| result.window_end <= until) {
-                // A later window may have fewer groups, and takes the memory of the overfull one.
+                // Evict the overfull window to make room for this later one, which may fit.
                 if let Some(end) = overfull_end.take_if(|end| *end < result.window_end) {
                     contents.forget_until(end);
                     (contents.is_cut, contents.lacks_groups) = (true, false);
@@ -219,10 +220,10 @@ impl State {
         let wanted_ms = self.wishes.now_ms.max(self.wishes.before_ms);
         let kept_after = now_ms.saturating_sub(wanted_ms.saturating_add(wanted_ms / 4));
         let unwanted_ms = kept_after.saturating_sub(self.contents.complete_after);
-        // Each eviction scans all groups.
+        // Evict only once there is enough to remove, since each eviction scans all groups.
         if unwanted_ms > wanted_ms / 4 {
             self.contents.forget_until(kept_after);
-            // What is missing now may well fit, and is read again on request.
+            // The evicted results may well fit into memory, so let a request reload them.
             self.contents.is_cut = false;
             let forgotten = self.overfull_end.take_if(|end| *end <= kept_after);
             self.contents.lacks_groups &= forgotten.is_none();

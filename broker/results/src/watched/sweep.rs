@@ -1,4 +1,4 @@
-//! Deletes the cache's files once they may have results that their topics no longer have.
+//! Deletes cache files that may contain results which their topics no longer have.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::cache::Cache;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Also deletes the files of deleted topics, and all files while the disk is low on space.
+/// Periodically deletes stale cache files, the files of deleted topics, and all files while the
+/// disk is low on space.
 pub(crate) async fn sweep(cache: Arc<Cache>, cluster: Arc<dyn JobCluster>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -37,7 +38,7 @@ pub(crate) async fn sweep(cache: Arc<Cache>, cluster: Arc<dyn JobCluster>) {
     }
 }
 
-/// A damaged file has no header.
+/// Deletes a topic's cache file if it is stale, or if it is corrupt (`header` is `None`).
 async fn sweep_file(
     cache: &Arc<Cache>,
     cluster: &dyn JobCluster,
@@ -51,14 +52,15 @@ async fn sweep_file(
     }
     let (cache, topic_id) = (Arc::clone(cache), topic.topic_id);
     blocking(move || {
-        // The table may have been saved again meanwhile.
+        // Keep the file if the table has been saved again since its header was read.
         let is_same = || Header::open(&cache, topic_id).ok().map(|it| it.0) == header;
         cache.delete_if(topic_id, is_same);
     })
     .await;
 }
 
-/// A partition without a leader is asked again in the next sweep.
+/// True if the file is older than the topic's tombstone retention, or a partition has deleted some
+/// of its results. A partition without a leader is checked again in the next sweep.
 async fn is_stale(header: &Header, topic: &DerivedTopic, cluster: &dyn JobCluster) -> bool {
     let retention_ms = cluster.tombstone_retention_ms(&topic.name);
     if retention_ms.is_some_and(|it| header.age_ms(clock::now_ms()) >= it) {

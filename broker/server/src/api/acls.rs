@@ -1,6 +1,6 @@
 //! DescribeAcls, CreateAcls and DeleteAcls, versions 1 to 3 (KIP-140, KIP-290).
 //!
-//! Without an authorizer all three answer SECURITY_DISABLED, as in Kafka.
+//! Without an authorizer, all three return SECURITY_DISABLED, as in Kafka.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -154,7 +154,7 @@ fn acl(creation: &AclCreation) -> Result<Acl, Refusal> {
         )));
     }
     if acl.host != WILDCARD && acl.host.parse::<IpAddr>().is_err() {
-        // Kafka takes such an ACL, too.
+        // Only warn, because Kafka accepts such an ACL too.
         logging::warn!(
             host = acl.host,
             "an ACL applies to nobody: its host is not an IP address"
@@ -185,7 +185,7 @@ fn filter(wanted: &DeleteAclsFilter) -> Result<AclFilter, Refusal> {
     })
 }
 
-/// The ACLs of one resource pattern.
+/// Builds the DescribeAcls entry for the ACLs of one resource pattern.
 fn described(acls: &[&Acl]) -> Option<DescribeAclsResource> {
     let first = acls.first()?;
     let entries = acls.iter().map(|acl| {

@@ -1,6 +1,6 @@
 //! AddOffsetsToTxn, versions 0 to 4 (KIP-98): adds the offsets partition of a group to a
-//! transaction. Clients that raise their epoch with each transaction do not send this request;
-//! TxnOffsetCommit does it for them.
+//! transaction. Clients that bump their epoch with each transaction do not send this request;
+//! TxnOffsetCommit adds the partition for them.
 
 use streamgauge_coordinators::transaction::coordinator::Producer;
 use streamgauge_process::logging;
@@ -11,7 +11,7 @@ use streamgauge_security::{Operation, Resource};
 use super::Context;
 use super::kafka::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-/// First version whose clients know PRODUCER_FENCED.
+/// First version that supports PRODUCER_FENCED.
 const FENCED_VERSION: i16 = 2;
 
 pub async fn handle(context: Context, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
@@ -32,7 +32,8 @@ pub async fn handle(context: Context, request: AddOffsetsToTxnRequest) -> AddOff
         epoch: request.producer_epoch,
     };
     let partitions = vec![(GROUP_METADATA_TOPIC.to_owned(), partition)];
-    // The offsets topic must exist, or the transaction's markers could not be written there.
+    // Create the offsets topic if necessary, so that the transaction's markers can be written to
+    // it.
     let added = match broker.coordinate_groups().await {
         Ok(()) => {
             let id = &request.transactional_id;

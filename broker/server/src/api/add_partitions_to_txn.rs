@@ -1,8 +1,8 @@
 //! AddPartitionsToTxn, versions 0 to 5 (KIP-98, KIP-890): adds partitions to a transaction, or
 //! checks that they are part of it.
 //!
-//! Clients name one transaction; from version 4 on, Kafka's brokers name several. The brokers of
-//! this cluster have their own request for this (`services::verify`).
+//! A client's request has one transaction. From version 4 on, Kafka's brokers batch several. The
+//! brokers of this cluster use their own request instead (`services::verify`).
 
 use std::collections::HashMap;
 
@@ -21,12 +21,12 @@ use super::kafka::add_partitions_to_txn_response::{
 };
 use super::kafka::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
 
-/// First version that names several transactions.
+/// First version that batches several transactions.
 const BATCH_VERSION: i16 = 4;
-/// First version whose clients raise their epoch with each transaction
+/// First version whose clients bump their epoch with each transaction
 /// (`TransactionVersion.transactionVersionForAddPartitionsToTxn`).
 const BUMP_VERSION: i16 = 5;
-/// First version whose clients know PRODUCER_FENCED.
+/// First version that supports PRODUCER_FENCED.
 const FENCED_VERSION: i16 = 2;
 
 pub async fn handle(
@@ -70,7 +70,7 @@ async fn one(
         topics,
         ..
     } = &transaction;
-    // Requests of later versions come from brokers, which have checked their clients.
+    // Skip this check for later versions: brokers send those, after authorizing their clients.
     let may_write = |resource: Resource<'_>| match context.version < BATCH_VERSION {
         true => context.rights.check(Operation::Write, resource),
         false => Ok(()),
@@ -117,7 +117,8 @@ async fn one(
         .with_topic_results(results)
 }
 
-/// Asks the coordinator. Returns the errors of single partitions, or one for the whole transaction.
+/// Has the coordinator add or verify the partitions. Returns the errors of individual partitions,
+/// or one error for the whole transaction.
 async fn ask(
     context: &Context,
     transaction: &AddPartitionsToTxnTransaction,

@@ -1,10 +1,10 @@
-//! AddRaftVoter, versions 0 and 1 (KIP-853, KIP-1186), and RemoveRaftVoter, version 0: change which
-//! brokers vote on the metadata.
+//! AddRaftVoter, versions 0 and 1 (KIP-853, KIP-1186), and RemoveRaftVoter, version 0: change the
+//! voters of the metadata quorum.
 //!
-//! A broker must be registered before it can vote, so it already follows the metadata log. The
-//! answer comes when the log's group has the new voters. If that takes longer than allowed, the
-//! change is taken back. A client that does not want to wait (`AckWhenCommitted` false, version 1)
-//! gets its answer once the change is logged, and the change goes on.
+//! A broker must be registered before it can vote, so it already replicates the metadata log. The
+//! response is sent when the log's Raft group has the new voters. If that times out, the change is
+//! rolled back. With `AckWhenCommitted` false (version 1), the response is sent once the change is
+//! logged, and the change continues in the background.
 
 use std::time::Duration;
 
@@ -23,12 +23,12 @@ use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_replica::shard::event::ReplicaPosition;
 use streamgauge_security::{Operation, Resource};
 
-/// RemoveRaftVoter has no timeout of its own.
+/// The timeout for RemoveRaftVoter, whose request has no timeout field.
 const REMOVE_PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// If the client does not wait for the change, a broker that was last heard of longer ago than
-/// this, in milliseconds, is not made a voter (Kafka's `LeaderState.isReplicaCaughtUp`).
+/// If the client does not wait for the change, the new voter must have been in contact within this
+/// many milliseconds (Kafka's `LeaderState.isReplicaCaughtUp`).
 const HEARD_MS_MAX: i64 = 60 * 60 * 1_000;
 
 pub async fn add(context: Context, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
@@ -51,8 +51,8 @@ async fn try_add(context: &Context, request: AddRaftVoterRequest) -> Result<(), 
     if request.ack_when_committed {
         return change(context, decide, patience).await;
     }
-    // Nobody waits for the change, so nobody would take it back if the new voter never caught up.
-    // Only a broker that has caught up already is accepted.
+    // Accept only a broker that has already caught up. The request does not wait for the change, so
+    // nothing would roll it back if the new voter never caught up.
     let positions = context.broker.node.controller.log().replicas().await;
     let is_there = has_caught_up(&positions.unwrap_or_default(), id);
     let decide_now = move |image: &Image, voters: &[i32]| {
@@ -68,7 +68,7 @@ async fn try_add(context: &Context, request: AddRaftVoterRequest) -> Result<(), 
     log_voters(context, decide_now).await.map(|_| ())
 }
 
-/// Whether the broker has once held all of the log, and was heard of within [`HEARD_MS_MAX`].
+/// Whether the broker has caught up at least once, and was in contact within [`HEARD_MS_MAX`].
 fn has_caught_up(positions: &[ReplicaPosition], broker: i32) -> bool {
     positions.iter().any(|position| {
         position.broker == broker
@@ -144,7 +144,7 @@ fn remove_voter(
     Ok(left)
 }
 
-/// Logs the new voters. Returns the earlier ones.
+/// Writes the new voters to the metadata log. Returns the previous voters.
 async fn log_voters(
     context: &Context,
     decide: impl FnOnce(&Image, &[i32]) -> Result<Vec<i32>, Refusal> + Send + 'static,
@@ -161,7 +161,7 @@ async fn log_voters(
     decided.await?
 }
 
-/// Logs the new voters, and waits until the log's group has them.
+/// Logs the new voters, and waits until the Raft group has them. Rolls back after `patience`.
 async fn change(
     context: &Context,
     decide: impl FnOnce(&Image, &[i32]) -> Result<Vec<i32>, Refusal> + Send + 'static,
@@ -174,7 +174,7 @@ async fn change(
     while log.view().settled() < epoch {
         if Instant::now() >= deadline {
             let back = move |_: &Image| (vec![MetadataRecord::Voters { voters: before }], ());
-            // If this cannot be logged either, the next controller goes on with the change.
+            // If the rollback cannot be logged, the next controller continues the change.
             drop(context.write(back).await);
             return Err(Refusal::new(
                 ErrorCode::RequestTimedOut,

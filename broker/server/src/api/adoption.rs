@@ -1,4 +1,4 @@
-//! Keeps a job out of a topic that has other producers' records, whichever client declares it.
+//! Rejects declaring a job on a topic that has other producers' records, for every client.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(super) async fn check(
     resource: &AlterConfigsResource,
 ) -> Result<(), Refusal> {
     let name = resource.resource_name.as_str();
-    // The controller refuses a job for a mirror in any case.
+    // Skip mirror topics, for which the controller rejects a job in any case.
     let topic = node.controller.read(|image| {
         image.check_not_mirror(name).ok()?;
         image.topic(name).cloned()

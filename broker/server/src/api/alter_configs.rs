@@ -1,7 +1,7 @@
-//! IncrementalAlterConfigs 0 to 1 (KIP-339) and AlterConfigs 0 to 2: decides the new overrides of
+//! IncrementalAlterConfigs 0 to 1 (KIP-339) and AlterConfigs 0 to 2: computes the new overrides of
 //! topics and brokers, like Kafka's `ConfigAdminManager` and `ConfigurationControlManager`. This
-//! module only decides: the caller authorizes the request before, and has the controller commit the
-//! changes.
+//! module has no side effects: the caller authorizes the request first, and has the controller
+//! commit the changes.
 
 use std::collections::{HashMap, HashSet};
 
@@ -32,7 +32,7 @@ use super::describe_configs::{
     RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC, parse_broker_name,
 };
 
-/// The result of a request: the answer, and the changes to commit (none if `validate_only`).
+/// The result of a request: the response, and the changes to commit (none if `validate_only`).
 #[derive(Debug)]
 pub struct AlterDecision<Response> {
     pub response: Response,
@@ -52,17 +52,17 @@ pub enum ConfigResource {
     Broker(i32),
     /// The defaults for all brokers.
     BrokerDefault,
-    /// A subscription to client metrics. Without settings, it is gone.
+    /// A subscription to client metrics. Removing all its settings deletes it.
     ClientMetrics(String),
     Group(String),
 }
 
-/// Checks whether a topic's overrides may change from the old ones to the new ones, and returns the
-/// reason if not: `(topic, old, new)`. It is for rules that the settings alone do not tell, such as
-/// which changes a running aggregation accepts.
+/// Validates a change of a topic's overrides, given `(topic, old, new)`, and returns the reason for
+/// a rejection. It enforces rules that depend on more than the settings, such as which changes a
+/// running aggregation accepts.
 pub type TopicCheck<'a> = &'a dyn Fn(&str, &ConfigMap, &ConfigMap) -> Result<(), Rejection>;
 
-/// Decides IncrementalAlterConfigs.
+/// Computes the response and the changes for IncrementalAlterConfigs.
 pub fn incremental_alter(
     request: &IncrementalAlterConfigsRequest,
     image: &dyn ConfigImage,
@@ -72,7 +72,7 @@ pub fn incremental_alter(
     decide_request(request, Mode::Incremental, image, config, check_topic)
 }
 
-/// Decides AlterConfigs, which replaces all of a resource's overrides.
+/// Computes the response and the changes for AlterConfigs, which replaces all overrides.
 pub fn alter(
     request: &AlterConfigsRequest,
     image: &dyn ConfigImage,
@@ -177,7 +177,7 @@ const SUBTRACT: i8 = 3;
 
 type Failure = (ErrorCode, String);
 
-/// A resource of either request, in a common form.
+/// A resource of an AlterConfigs or IncrementalAlterConfigs request.
 struct Resource<'a> {
     resource_type: i8,
     name: &'a StrBytes,
@@ -250,8 +250,7 @@ impl Resource<'_> {
                 })
             }
             RESOURCE_BROKER => {
-                // The controller decides for all brokers, so it accepts the id of each registered
-                // one.
+                // Accept the id of any registered broker, since the controller handles all of them.
                 let named = self.name.parse().ok().filter(|id| image.knows_broker(*id));
                 let broker = parse_broker_name(self.name, named.unwrap_or(config.node_id))
                     .map_err(|message| invalid_request(&message))?;
@@ -259,7 +258,7 @@ impl Resource<'_> {
                 let old = image.broker_overrides(broker).unwrap_or(&none);
                 let new = self.apply(old, broker_definition)?;
                 check_broker(old, &new)?;
-                // Topics without overrides must still get settings that go together.
+                // Check that topics without overrides still get a valid combination of settings.
                 let changed = match broker {
                     Some(_) => BrokerLayers {
                         dynamic_broker: &new,
@@ -301,7 +300,7 @@ impl Resource<'_> {
         }
     }
 
-    /// A group can have settings before it exists, and keeps them when it is deleted.
+    /// Computes a group's new overrides. They can be set before the group exists, and outlive it.
     fn decide_group(
         &self,
         image: &dyn ConfigImage,
@@ -333,8 +332,9 @@ impl Resource<'_> {
         })
     }
 
-    /// Tools that replace all settings of a topic drop those that they do not know. The job stays
-    /// as it is then. A request that does nothing but delete the declaration is refused later.
+    /// Restores the job's settings if a change would drop the declaration, since tools that replace
+    /// all of a topic's settings omit unknown ones. A request that only deletes the declaration is
+    /// left unchanged, and rejected later.
     fn keep_job(&self, old: &ConfigMap, new: &mut ConfigMap) {
         let is_of_job = |alteration: &Alteration<'_>| alteration.name == AGGREGATION;
         let is_deliberate = self.is_incremental && self.alterations.iter().all(is_of_job);
@@ -429,7 +429,7 @@ impl Resource<'_> {
     }
 }
 
-/// Adds elements that are missing, or removes those that are there. The order is kept.
+/// Adds `elements` to a comma-separated list without duplicates, or removes them. Keeps the order.
 fn edit_list(before: &str, elements: &str, add: bool) -> String {
     let split = |text| {
         let elements = str::split(text, ',').map(str::trim);

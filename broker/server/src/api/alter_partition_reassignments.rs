@@ -1,8 +1,8 @@
 //! AlterPartitionReassignments, versions 0 and 1 (KIP-455, KIP-860).
 //!
-//! The answer comes when the move is logged. The move itself goes on until the partition's group
-//! has the new members. A cancelled move is over for clients with the answer, as in Kafka, while
-//! the group still returns to the members that it had.
+//! The response is sent once the reassignment is logged. The reassignment then continues until the
+//! partition's Raft group has the new members. As in Kafka, clients see a cancellation as complete
+//! once they get the response, although the group is still reverting to its previous members.
 
 use std::sync::Arc;
 

@@ -1,14 +1,14 @@
 //! ApiVersions, versions 0 to 5 (KIP-35, KIP-511, KIP-584, KIP-1242).
 //!
-//! Four of Kafka's features are supported. `metadata.version` is explained in [`levels`]. Of
-//! `transaction.version` there is only level 2, at which clients raise their epoch with each
-//! transaction and leave it to the partitions' leaders to add partitions (KIP-890).
-//! `group.version` 1, the consumer protocol (KIP-848), is always enabled. So is
-//! `share.version` 2: share groups (KIP-932) with dead-letter queues (KIP-1191).
+//! Four of Kafka's features are supported. `metadata.version` is explained in [`levels`].
+//! `transaction.version` supports only level 2, at which clients bump their epoch with each
+//! transaction, and partition leaders add the partitions to it (KIP-890). `group.version` 1, the
+//! consumer protocol (KIP-848), is always enabled. So is `share.version` 2: share groups (KIP-932)
+//! with dead-letter queues (KIP-1191).
 //!
-//! A request in a version that we do not know gets the body of version 0 with error 35 and the full
+//! A request with an unsupported version gets a version 0 response with error 35 and the full API
 //! list, so that a newer client can choose an older version. The response header is always version
-//! 0, since the client cannot know yet which header we would use.
+//! 0, since the client cannot yet know which header versions the broker supports.
 
 use streamgauge_cluster::controller::levels::{self, Levels, METADATA_VERSION};
 use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
@@ -29,8 +29,8 @@ pub const GROUP_VERSION: &str = "group.version";
 pub(super) const SHARE_VERSION: &str = "share.version";
 pub(super) const SHARE_LEVELS: Levels = Levels { min: 1, max: 2 };
 
-/// A client that expects another broker at this address has stale metadata, and must bootstrap
-/// again.
+/// Like [`handle`], but first checks the cluster id and node id in the request. A client that
+/// expects another broker at this address has stale metadata, and must bootstrap again.
 pub async fn handle_addressed(
     context: Context,
     request: ApiVersionsRequest,
@@ -53,7 +53,7 @@ pub async fn handle_addressed(
 pub async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let controller = &context.broker.node.controller;
     let mut response = supported(controller.read(|image| image.level()));
-    // The epoch grows with the metadata, so the offset up to which it is applied will do.
+    // The epoch only has to grow with the metadata, so use the applied metadata offset.
     response.finalized_features_epoch = controller.applied_offset();
     if context.version >= 3 && !is_valid_software(&request) {
         response.error_code = ErrorCode::InvalidRequest.code();
@@ -61,15 +61,15 @@ pub async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersion
     } else if context.version >= 3 {
         let name = request.client_software_name.to_string();
         let version = request.client_software_version.to_string();
-        // A client that says so again says the same.
+        // Keep the first value: a repeated request has the same name and version.
         drop(context.peer.software.set((name, version)));
     }
     response
 }
 
-/// The answer to a version that is not served.
+/// The response to an ApiVersions request whose version is not supported.
 pub fn unsupported_version(correlation_id: i32) -> Result<Answer, RequestError> {
-    // Version 0 says nothing of features.
+    // Any level will do, since a version 0 response has no features.
     let mut response = supported(levels::FIRST);
     response.error_code = ErrorCode::UnsupportedVersion.code();
     encode(
@@ -80,7 +80,7 @@ pub fn unsupported_version(correlation_id: i32) -> Result<Answer, RequestError> 
     )
 }
 
-/// What is supported, in a cluster with that `metadata.version`.
+/// Lists the supported APIs and features, for a cluster whose `metadata.version` is `level`.
 fn supported(level: i16) -> ApiVersionsResponse {
     let api_keys = APIS
         .iter()
@@ -125,7 +125,8 @@ fn supported(level: i16) -> ApiVersionsResponse {
         .with_finalized_features(finalized.into())
 }
 
-/// `ApiVersionsRequest.isValid`: name and version are given, in characters fit for metrics.
+/// Like Kafka's `ApiVersionsRequest.isValid`: whether the software name and version are non-empty,
+/// and have only characters that are safe in metrics.
 fn is_valid_software(request: &ApiVersionsRequest) -> bool {
     [
         &request.client_software_name,

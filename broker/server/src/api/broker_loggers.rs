@@ -1,4 +1,4 @@
-//! Changes of the config resource BROKER_LOGGER (KIP-412). Each broker changes its own log.
+//! Alters the config resource BROKER_LOGGER (KIP-412). Each broker changes its own log levels.
 
 use bytes::Bytes;
 use streamgauge_cluster::controller::decide::Refusal;

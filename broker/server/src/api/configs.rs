@@ -34,7 +34,8 @@ use super::kafka::{
 };
 use super::{Context, adoption, broker_loggers};
 
-/// The answer for a resource that is refused. The APIs have the same fields in different types.
+/// Builds the error result for a rejected resource. It is a macro because the APIs have the same
+/// fields in different types.
 macro_rules! refused {
     ($result:ty, $resource:expr, $refusal:expr) => {
         <$result>::default()
@@ -45,8 +46,8 @@ macro_rules! refused {
     };
 }
 
-/// Describes the resources one by one. Others may change the metadata in between, and other
-/// requests get their turn.
+/// Describes the resources one at a time, yielding to other requests in between. So the metadata
+/// may change between two resources.
 pub async fn describe(
     context: Context,
     mut request: DescribeConfigsRequest,
@@ -174,7 +175,8 @@ fn may_alter<'a>(
         let controller = &context.broker.node.controller;
         let reset = value.as_deref().filter(|_| &**name == AGGREGATION_RESET);
         let reset = reset.and_then(|text| text.parse::<Reset>().ok());
-        // The jobs that follow are forced too, and may lose results.
+        // Also authorize the downstream jobs: the reset is forced on them too, and they may lose
+        // results.
         if reset.is_some_and(|it| it.is_forced && it.replaces_rows) {
             for topic in controller.read(|image| downstream(image, resource)) {
                 context.demand(Operation::AlterConfigs, Resource::Topic(&topic))?;
@@ -186,7 +188,7 @@ fn may_alter<'a>(
                 text,
             )
         }) {
-            // CreatePartitions asks for the same.
+            // Adding partitions needs the same permission and quota as CreatePartitions.
             Some(added) => {
                 context.demand(Operation::Alter, Resource::Topic(resource))?;
                 context.account.mutate(added, false)
@@ -196,7 +198,7 @@ fn may_alter<'a>(
     })
 }
 
-/// The jobs that read a topic, also through other jobs, without alert rules.
+/// The topics of the jobs that read `topic`, directly or through other jobs, except alert rules.
 fn downstream(image: &Image, topic: &str) -> BTreeSet<String> {
     let (mut found, mut open) = (BTreeSet::new(), vec![topic]);
     while let Some(source) = open.pop() {
@@ -209,7 +211,7 @@ fn downstream(image: &Image, topic: &str) -> BTreeSet<String> {
     found
 }
 
-/// The topics that a job may read from their ends once these configs are set on its topic.
+/// The source topics whose end offsets a job may need once `configs` are set on its topic.
 fn altered_sources<'a>(
     context: &Context,
     topic: &str,
@@ -233,7 +235,8 @@ fn altered_sources<'a>(
         context,
         declaration.map(|it| (topic, it)).into_iter(),
     ));
-    // Alert rules downstream tell the records that a reset recomputes from new ones.
+    // A reset also needs the end offsets of all upstream topics, so that downstream alert rules can
+    // distinguish recomputed records from new ones.
     if let Some(text) = declaration
         .or(present.as_deref())
         .filter(|_| reset.is_some())
@@ -244,7 +247,7 @@ fn altered_sources<'a>(
     sources
 }
 
-/// The topics that lead to the alert rules among these declarations, each with its topic.
+/// All topics upstream of the alert rules in `declarations`, which are `(topic, text)` pairs.
 pub(super) fn sources_of_rules<'a>(
     context: &Context,
     declarations: impl Iterator<Item = (&'a str, &'a str)>,
@@ -258,7 +261,8 @@ pub(super) fn sources_of_rules<'a>(
     Vec::from_iter(jobs.values().flat_map(|job| upstream_of_rules(job, &find)))
 }
 
-/// The topics that a job reads from their ends, given the values of its two configs.
+/// The source topics that a job starts to read at `latest`, given its declaration and reset
+/// configs.
 pub(super) fn sources_from_latest(
     context: &Context,
     topic: &str,
@@ -273,7 +277,8 @@ pub(super) fn sources_from_latest(
     })
 }
 
-/// Has the controller decide, and write the changes. Jobs may start at the ends of `sources`.
+/// Runs `decide` on the controller, and commits its changes. The end offsets of `sources` are
+/// fetched first, for jobs that start at `latest`.
 async fn write<R: Send + 'static>(
     context: &Context,
     sources: BTreeSet<String>,
@@ -304,8 +309,8 @@ async fn write<R: Send + 'static>(
                     configs: topic.configs.replaced_by(new.clone()),
                 });
             let all = record.map(|record| with_versions(image, &placement, record, &mut 0));
-            // A reset also decides for the jobs that follow it, and each decision has the same
-            // image.
+            // Reject two changes that affect the same job. A reset also changes downstream jobs,
+            // and each change is computed from the same image, without the others.
             let jobs = all.transpose()?.into_iter().flatten();
             let jobs = BTreeSet::from_iter(jobs.filter_map(|record| match record {
                 MetadataRecord::JobVersions { topic_id, .. }
@@ -321,7 +326,7 @@ async fn write<R: Send + 'static>(
             Ok(())
         });
         let mut next_producer_id = image.next_producer_id();
-        // The check above has found that none of them fails.
+        // `with_versions` cannot fail here, because the check above has run it for each change.
         let all = records(image, &decided.changes)
             .into_iter()
             .flat_map(|record| {
@@ -339,7 +344,7 @@ async fn write<R: Send + 'static>(
     Ok(decided.response)
 }
 
-/// Warns in the log of changed settings that do not do what they seem to.
+/// Logs a warning for changed settings that do not have the effect that they suggest.
 fn advise(node: &Node, changes: &[ConfigChange]) {
     for change in changes {
         let name = match &change.resource {

@@ -1,8 +1,8 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe, versions 0 to 1 (KIP-848): checks the client's
-//! rights, and lets the coordinator answer.
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe, versions 0 to 1 (KIP-848): authorizes the
+//! request, and passes it to the group coordinator.
 //!
-//! A pattern matches the topics that the client may describe. Of the internal topics, it matches
-//! only those that Kafka has too.
+//! A subscription pattern matches only topics that the client may describe. The only internal
+//! topics that it matches are those that Kafka has too.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -36,7 +36,7 @@ pub struct Context {
     pub version: i16,
     pub correlation_id: i32,
     pub client_id: Option<String>,
-    /// The memory that the request takes. It is free when the last reference is dropped.
+    /// The request's memory reservation, which is released when the last reference is dropped.
     pub memory: Option<Held>,
 }
 
@@ -55,7 +55,7 @@ impl Context {
             peer: peer.clone(),
             rights: broker.node.rights(&policy, &peer.caller, api.name),
             account: match api.key {
-                // Strangers may send this, under any client id.
+                // No quota: unauthenticated clients may send this request, under any client id.
                 API_VERSIONS => Account::default(),
                 _ => Account::of(broker, &policy, &peer.caller, client_id.unwrap_or_default()),
             },
@@ -66,7 +66,7 @@ impl Context {
         }
     }
 
-    /// The client as the group coordinator knows it.
+    /// The client details that the group coordinator needs.
     pub(super) fn info(&self) -> RequestInfo {
         RequestInfo {
             client_id: self.client_id.clone().unwrap_or_default(),
@@ -75,7 +75,8 @@ impl Context {
         }
     }
 
-    /// Finds a topic for an operation. A client without the right does not learn whether it exists.
+    /// Authorizes an operation, then looks up the topic. So an unauthorized client cannot learn
+    /// whether the topic exists.
     pub(super) fn topic(
         &self,
         operation: Operation,
@@ -85,7 +86,7 @@ impl Context {
         self.unchecked_topic(name)
     }
 
-    /// For a handler that has checked the client's rights in its own way.
+    /// Looks up a topic without authorization, for a handler that has done its own check.
     pub(super) fn unchecked_topic(&self, name: &str) -> Result<Arc<TopicHandle>, ErrorCode> {
         let topic = self.broker.node.topics.by_name(name);
         topic.ok_or(ErrorCode::UnknownTopicOrPartition)
@@ -106,7 +107,7 @@ impl Context {
         Ok(topic)
     }
 
-    /// Checks a right, for answers that have room for a message.
+    /// Authorizes an operation. The error has a message, for responses that can carry one.
     pub(super) fn demand(
         &self,
         operation: Operation,
@@ -116,8 +117,8 @@ impl Context {
         checked.map_err(|code| Refusal::new(code, self.rights.lack(operation, resource)))
     }
 
-    /// Checks that the client could own the job, if this config of a topic is a new declaration.
-    /// The job checks its owner again whenever the metadata changes.
+    /// If this topic config declares or resets a job, checks that the client has the permissions to
+    /// own that job. The job checks its owner again whenever the metadata changes.
     pub(super) fn check_config(
         &self,
         topic: &str,
@@ -130,11 +131,11 @@ impl Context {
             .read(|image| image.topic(topic)?.configs.get(AGGREGATION).cloned());
         let text = match (name, value, before.as_deref()) {
             (AGGREGATION, Some(new), before) if before != Some(new) => new,
-            // A reset may bring records into the results that the owner has left out.
+            // Check a reset too: it may add records to the results that the owner has excluded.
             (AGGREGATION_RESET, Some(position), Some(before)) if !position.is_empty() => before,
             _ => return Ok(()),
         };
-        // The controller refuses a declaration with errors.
+        // An invalid declaration is not checked here, because the controller rejects it.
         let is_reset = name == AGGREGATION_RESET;
         let job = node
             .controller
@@ -146,12 +147,13 @@ impl Context {
                 .chain(side_topics.map(|side| &*side.topic))
                 .collect();
             let mut read: Vec<&str> = declared.sources().map(|source| &*source.topic).collect();
-            // The job runtime checks the topics that such a pattern matches later.
+            // Skip patterns that are not resolved yet. The job runtime checks their topics later.
             if unmatched_pattern(&job).is_some() {
                 read.retain(|source| !declared.is_topic_pattern(source));
             }
             let mut checked = node.check_job(&self.rights, &read, &written);
-            // A pattern is matched against all topics, so the answer would reveal their names.
+            // A pattern needs Describe on the cluster: it is matched against all topics, so the
+            // response would reveal their names.
             if !declared.topic_patterns().is_empty()
                 && !self.rights.allow(Operation::Describe, Resource::Cluster)
             {
@@ -174,7 +176,7 @@ impl Context {
         source_ends(&cluster, topics).await
     }
 
-    /// Tells the audit that the client is about to delete something that is not in the metadata.
+    /// Audits that the client is about to delete something that is not stored in the metadata.
     pub(super) fn note_deletion(&self, what: &str, of: serde_json::Value) {
         let change = serde_json::json!({ "type": "deletion-request", what: of });
         self.broker

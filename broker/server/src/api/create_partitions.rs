@@ -1,6 +1,6 @@
 //! CreatePartitions, versions 0 to 3 (KIP-195).
 //!
-//! A topic that the request names twice is refused, once, and stays as it is.
+//! A topic that occurs twice in the request gets a single error, and is not changed.
 
 use streamgauge_catalog::check::check_partition_growth;
 use streamgauge_cluster::controller::decide::{Placement, Refusal, create_partitions};
@@ -20,7 +20,7 @@ use super::kafka::create_partitions_response::{
 };
 use super::kafka::{CreatePartitionsRequest, TopicName};
 
-/// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
+/// First version that supports THROTTLING_QUOTA_EXCEEDED.
 const QUOTA_VERSION: i16 = 3;
 
 pub async fn handle(

@@ -1,7 +1,7 @@
-//! CreateTopics, versions 2 to 7 (KIP-464 defaults, KIP-525 configs in the answer, KIP-516 ids).
+//! CreateTopics, versions 2 to 7 (KIP-464 defaults, KIP-525 configs in the response, KIP-516 ids).
 //!
-//! A topic with an invalid config is not created. The answer comes when the partitions are open and
-//! have leaders. For a job that starts at `latest`, the offsets are fixed before the answer.
+//! A topic with an invalid config is not created. The response is sent when the partitions are open
+//! and have leaders. For a job that starts at `latest`, the start offsets are fixed before that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ use super::kafka::create_topics_response::{
 use super::kafka::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use super::kafka::{CreateTopicsRequest, TopicName};
 
-/// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
+/// First version that supports THROTTLING_QUOTA_EXCEEDED.
 const QUOTA_VERSION: i16 = 6;
 
 pub async fn handle(context: Context, request: CreateTopicsRequest) -> CreateTopicsResponse {
@@ -79,7 +79,7 @@ pub async fn handle(context: Context, request: CreateTopicsRequest) -> CreateTop
     CreateTopicsResponse::default().with_topics(answers.into_values().collect())
 }
 
-/// Checks the client's rights and its quota.
+/// Authorizes the creation of a topic, and charges its partitions to the client's quota.
 fn admit(context: &Context, new: &NewTopic, validate_only: bool) -> Result<(), Refusal> {
     if !context.rights.allow(Operation::Create, Resource::Cluster) {
         context.demand(Operation::Create, Resource::Topic(&new.name))?;
@@ -101,7 +101,7 @@ fn admit(context: &Context, new: &NewTopic, validate_only: bool) -> Result<(), R
         .mutate(partitions, context.version >= QUOTA_VERSION)
 }
 
-/// The topics that a request names more than once. None of their entries counts.
+/// The topics that occur more than once in a request. All their entries are rejected.
 pub fn named_twice<'a>(names: impl Iterator<Item = &'a TopicName>) -> BTreeSet<TopicName> {
     let mut seen = BTreeSet::new();
     names.filter(|name| !seen.insert(*name)).cloned().collect()
@@ -151,8 +151,8 @@ fn created(context: &Context, topic: &Topic) -> CreatableTopicResult {
         .with_configs(Some(configs))
 }
 
-/// The settings as they would be with the topic in the image. It is not there if the request only
-/// asks for a check. A changed copy of the image would take long if there are many topics.
+/// A view of the image's settings with `topic` added, since a `validate_only` request does not
+/// create it. This avoids copying the image, which is slow with many topics.
 struct WithTopic<'a> {
     image: &'a dyn ConfigImage,
     topic: &'a Topic,

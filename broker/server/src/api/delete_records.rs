@@ -1,4 +1,4 @@
-//! DeleteRecords, versions 0 to 2 (KIP-107): moves the log start offset up. Offset -1 means the
+//! DeleteRecords, versions 0 to 2 (KIP-107): advances the log start offset. Offset -1 means the
 //! high watermark.
 
 use serde_json::json;

@@ -18,10 +18,10 @@ use super::kafka::delete_topics_response::{DeletableTopicResult, DeleteTopicsRes
 use super::kafka::{DeleteTopicsRequest, TopicName};
 use super::metadata::topic_name;
 
-/// First version that may name topics by id, and has the list of states.
+/// First version that may identify topics by id, with `topics` instead of `topic_names`.
 const TOPIC_STATE_VERSION: i16 = 6;
 
-/// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
+/// First version that supports THROTTLING_QUOTA_EXCEEDED.
 const QUOTA_VERSION: i16 = 5;
 
 pub async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
@@ -89,7 +89,7 @@ fn find(
             "delete.topic.enable is false",
         ));
     }
-    // The message does not name the topic, since the client may know only its id.
+    // The error message omits the topic's name, since the client may know only its id.
     let check = |operation, name: &str| {
         if context.rights.allow(Operation::Delete, Resource::Cluster) {
             return Ok(());

@@ -9,7 +9,7 @@ use super::kafka::describe_cluster_response::DescribeClusterBroker;
 use super::kafka::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use super::metadata::{OPERATIONS_NOT_ASKED, cluster_operations};
 
-/// The client asks for brokers, not for controllers.
+/// The endpoint type that requests brokers, as opposed to controllers.
 const ENDPOINT_TYPE_BROKERS: i8 = 1;
 
 pub async fn handle(context: Context, request: DescribeClusterRequest) -> DescribeClusterResponse {

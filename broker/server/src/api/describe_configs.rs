@@ -1,6 +1,6 @@
 //! DescribeConfigs, versions 1 to 4 (KIP-133, 226, 569): the settings of topics and brokers with
-//! value, source, synonyms, type and documentation. UIs, Connect and Streams read these closely;
-//! every setting is always listed unless the request names keys.
+//! value, source, synonyms, type and documentation. UIs, Connect and Streams depend on these
+//! details. Every setting is listed unless the request specifies keys.
 //!
 //! Works like Kafka's `ConfigHelper`, except that a coarser broker setting (`log.retention.hours`)
 //! is listed as a synonym even when the finer one is not set; Kafka drops it.
@@ -32,8 +32,8 @@ pub const RESOURCE_BROKER_LOGGER: i8 = 8;
 pub const RESOURCE_CLIENT_METRICS: i8 = 16;
 pub const RESOURCE_GROUP: i8 = 32;
 
-/// Leaves out resources that were named before with the same keys. A description takes thousands of
-/// times the bytes of a name, so it is not given for each repetition.
+/// Removes duplicate resources that have the same keys. A description is thousands of times as
+/// large as a name, so duplicates would amplify the response.
 pub fn distinct(mut resources: Vec<DescribeConfigsResource>) -> Vec<DescribeConfigsResource> {
     let mut seen = HashSet::new();
     resources.retain(|resource| {
@@ -51,7 +51,7 @@ pub fn distinct(mut resources: Vec<DescribeConfigsResource>) -> Vec<DescribeConf
     resources
 }
 
-/// Answers a request from the metadata and this broker's settings. The caller has to authorize it.
+/// Builds the response from the metadata and this broker's settings. The caller must authorize it.
 pub fn describe(
     request: &DescribeConfigsRequest,
     image: &dyn ConfigImage,
@@ -72,7 +72,7 @@ pub fn describe(
     DescribeConfigsResponse::default().with_results(results)
 }
 
-/// A broker resource's name: a broker's id, or empty for all brokers' defaults.
+/// Parses a broker resource's name: `node_id`, or empty (`None`) for the cluster-wide defaults.
 pub(super) fn parse_broker_name(name: &str, node_id: i32) -> Result<Option<i32>, String> {
     if name.is_empty() {
         return Ok(None);
@@ -155,7 +155,7 @@ impl Describer<'_> {
             RESOURCE_CLIENT_METRICS if name.is_empty() => Err(invalid(
                 "Client metrics subscription name must not be empty".to_owned(),
             )),
-            // As in Kafka, a subscription that is not there has the defaults.
+            // As in Kafka, an unknown subscription is described with the defaults.
             RESOURCE_CLIENT_METRICS => Ok(CLIENT_METRICS_DEFINITIONS
                 .iter()
                 .filter(|definition| is_wanted(definition.name))
@@ -213,7 +213,8 @@ impl Describer<'_> {
                 |value| value.to_string(),
             ),
         };
-        // MirrorMaker does not copy read-only settings. With the job's, the copy would run it too.
+        // Mark job settings read-only, so that MirrorMaker does not copy them. Otherwise the target
+        // cluster would run the job too.
         self.setting(definition, Some(value), source, synonyms)
             .with_read_only(is_job_setting(definition.name))
     }
@@ -252,8 +253,8 @@ impl Describer<'_> {
         self.setting(definition, Some(value), source, synonyms)
     }
 
-    /// If the defaults for all brokers are asked for, only those that were set are listed, as in
-    /// Kafka.
+    /// Describes a broker setting. For the cluster-wide defaults, returns `None` unless it was set
+    /// explicitly, as in Kafka.
     fn broker_setting(
         &self,
         definition: &Definition,
@@ -317,8 +318,8 @@ impl Describer<'_> {
     }
 }
 
-/// The value as Kafka would print it after parsing: " TRUE " is "true". Texts are shown as they
-/// are, and so are values that do not parse because only an older version accepted them.
+/// The value as Kafka would print it after parsing: " TRUE " becomes "true". Strings are returned
+/// unchanged, and so are unparsable values that only an older version accepted.
 fn normalized(definition: &Definition, text: &str) -> String {
     match definition.parse(text) {
         Ok(streamgauge_config::ConfigValue::Text(_)) | Err(_) => text.to_owned(),

@@ -66,7 +66,7 @@ pub async fn handle(context: Context, request: DescribeLogDirsRequest) -> Descri
     DescribeLogDirsResponse::default().with_results(vec![result])
 }
 
-/// The size and the free space of the file system; -1 if they are not known.
+/// The total and the usable bytes of the file system; -1 if they are unknown.
 fn space(directory: &std::path::Path) -> (i64, i64) {
     let bytes = |blocks: u64, size: u64| i64::try_from(blocks.saturating_mul(size)).unwrap_or(-1);
     match rustix::fs::statvfs(directory) {

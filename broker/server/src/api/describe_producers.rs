@@ -1,4 +1,4 @@
-//! DescribeProducers, version 0 (KIP-664): the producers that a partition knows.
+//! DescribeProducers, version 0 (KIP-664): the active producers of a partition.
 
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::Operation;

@@ -1,8 +1,8 @@
 //! DescribeQuorum, versions 0 to 2 (KIP-595, KIP-836, KIP-853): the replicas of the metadata log.
 //!
-//! The controller answers this request, and other brokers forward it there. Brokers that do not
-//! vote are observers. Any other partition than that of the metadata log is unknown here, as in
-//! Kafka.
+//! The controller handles this request, and other brokers forward it there. Brokers that do not
+//! vote are observers. As in Kafka, any partition other than the metadata log's is reported as
+//! unknown.
 
 use streamgauge_cluster::controller::METADATA_TOPIC;
 use streamgauge_node::services::Broker;
@@ -19,7 +19,7 @@ use super::kafka::describe_quorum_response::{
 };
 use super::kafka::{BrokerId, DescribeQuorumRequest};
 
-/// The name of the listener on which brokers talk to each other.
+/// The name under which the inter-broker listener is reported.
 const LISTENER: &str = "CONTROLLER";
 
 pub async fn handle(context: Context, request: DescribeQuorumRequest) -> DescribeQuorumResponse {

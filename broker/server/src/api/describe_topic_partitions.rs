@@ -13,7 +13,7 @@ use super::kafka::describe_topic_partitions_response::{
 use super::kafka::{BrokerId, DescribeTopicPartitionsRequest};
 use super::metadata::{OPERATIONS_NOT_ASKED, describe, topic_name};
 
-/// Maximum number of partitions in one answer (`max.request.partition.size.limit`).
+/// Maximum number of partitions in one response (`max.request.partition.size.limit`).
 const PARTITIONS_MAX: usize = 2000;
 
 pub async fn handle(

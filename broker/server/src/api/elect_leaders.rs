@@ -1,9 +1,9 @@
 //! ElectLeaders, versions 0 to 2 (KIP-183, KIP-460).
 //!
-//! A partition's leader hands over to the preferred replica, the first of its list, if that replica
-//! is in sync. The answer comes when the preferred replica leads, or with
-//! PREFERRED_LEADER_NOT_AVAILABLE when `timeout_ms` has passed. A request without a list is for all
-//! partitions; the answer then leaves out those that need no election. Unclean elections are never
+//! A partition's leader transfers leadership to the preferred replica, the first in its replica
+//! list, if that replica is in sync. The response is sent when the preferred replica leads, or with
+//! PREFERRED_LEADER_NOT_AVAILABLE after `timeout_ms`. A request without a partition list applies to
+//! all partitions, and its response omits those that need no election. Unclean elections are never
 //! held, since a leader needs a majority.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,17 +28,16 @@ use super::metadata::topic_name;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-/// Time between two checks whether a leader has changed.
+/// The interval for polling whether a leader has changed.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// If a leader has not changed after this time, it is asked again: Raft gives up a transfer after
-/// an election timeout.
+/// The retry interval for a leadership transfer, which Raft abandons after an election timeout.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The next step for one partition.
 #[derive(Debug, PartialEq, Eq)]
 enum Need {
-    /// The leader `from` is to hand over to `to`.
+    /// Leadership must be transferred from broker `from` to broker `to`.
     Transfer {
         from: i32,
         to: i32,
@@ -108,7 +107,8 @@ pub async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLead
     ElectLeadersResponse::default().with_replica_election_results(results.collect())
 }
 
-/// The partitions that the request names, each once, by topic.
+/// The requested partitions by topic, without duplicates. All partitions if the request has no
+/// list.
 fn wanted(broker: &Broker, request: ElectLeadersRequest) -> BTreeMap<Arc<str>, BTreeSet<i32>> {
     match request.topic_partitions {
         Some(topics) => named(topics),
@@ -162,7 +162,7 @@ fn need(broker: &Broker, topic: &str, index: i32, kind: i8) -> (Option<Partition
     (Some(key), decide(led.as_ref(), replicas, kind))
 }
 
-/// Follows Kafka's `ReplicationControlManager.electLeader`.
+/// Chooses the action for a partition, like Kafka's `ReplicationControlManager.electLeader`.
 fn decide(led: Option<&Leadership>, replicas: &[i32], kind: i8) -> Need {
     let preferred = replicas.first().copied().unwrap_or(-1);
     match led {
@@ -185,7 +185,7 @@ fn decide(led: Option<&Leadership>, replicas: &[i32], kind: i8) -> Need {
     }
 }
 
-/// Waits for the elections. Returns each of them, and whether it was won in time.
+/// Waits for the elections. Returns each with whether the preferred replica became leader in time.
 async fn wait_for(
     broker: &Arc<Broker>,
     mut elections: Vec<Election>,

@@ -1,5 +1,5 @@
-//! EndTxn, versions 0 to 5 (KIP-98, KIP-890). The answer comes when the outcome is decided for
-//! good; the markers follow.
+//! EndTxn, versions 0 to 5 (KIP-98, KIP-890). The response is sent once the outcome is final. The
+//! transaction markers are written afterwards.
 
 use streamgauge_coordinators::transaction::coordinator::Producer;
 use streamgauge_coordinators::transaction::state::{
@@ -11,10 +11,10 @@ use streamgauge_security::{Operation, Resource};
 use super::Context;
 use super::kafka::{EndTxnRequest, EndTxnResponse, ProducerId};
 
-/// First version whose clients raise their epoch with each transaction
+/// First version whose clients bump their epoch with each transaction
 /// (`TransactionVersion.transactionVersionForEndTxn`).
 const BUMP_VERSION: i16 = 5;
-/// First version whose clients know PRODUCER_FENCED.
+/// First version that supports PRODUCER_FENCED.
 const FENCED_VERSION: i16 = 2;
 
 pub async fn handle(context: Context, request: EndTxnRequest) -> EndTxnResponse {

@@ -1,6 +1,6 @@
 //! FindCoordinator 0-6 (KIP-699: several keys from version 4 on), for groups and transactions.
-//! Share groups are groups here. The key type of Kafka's share coordinator, which only its brokers
-//! use, gets INVALID_REQUEST.
+//! Share groups use the group key type. The key type for Kafka's share coordinator, which only
+//! Kafka's brokers use, gets INVALID_REQUEST.
 
 use streamgauge_cluster::controller::image::BrokerAddress;
 use streamgauge_process::logging;
@@ -24,7 +24,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// The kind that the request names by its number. Versions before 1 know groups only.
+    /// The kind for the request's `key_type`, if it is supported. Version 0 supports only groups.
     fn of(request: &FindCoordinatorRequest) -> Option<Self> {
         match request.key_type {
             KEY_TYPE_GROUP => Some(Self::Group),
@@ -34,7 +34,7 @@ impl Kind {
     }
 }
 
-/// Creates the coordinators' topic when a client first looks for one, as Kafka does.
+/// Handles FindCoordinator. As in Kafka, the first lookup creates the coordinators' topic.
 pub async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     let broker = &context.broker;
     let coordinated = match Kind::of(&request) {
@@ -59,7 +59,7 @@ pub async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCo
     })
 }
 
-/// Answers one request. `leader_of` returns the leader of the partition that a group or a
+/// Builds the response. `leader_of` returns the leader of the partition that a group or a
 /// transactional id belongs to, or `None` while there is no leader or no topic.
 fn answer(
     context: &Context,

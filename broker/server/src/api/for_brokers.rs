@@ -17,7 +17,7 @@ use streamgauge_web::monitoring;
 
 use super::{Peer, handle_here, is_for_controller};
 
-/// Carries out what another broker asks.
+/// Handles a request from the broker `from`, and returns the encoded response.
 pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
     let node = &broker.node;
     let request = ClusterRequest::decode(payload).inspect_err(|error| {
@@ -51,7 +51,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
             let response = kafka(&broker, caller, frame).await;
             response.map_or_else(ClusterAnswer::not_done, |response| done(node, &response))
         }
-        // A joining broker knows only some brokers, and the controller may be none of them.
+        // Any broker serves these two commands, since a joining broker may not know the controller.
         Ok(ClusterRequest::Command(Command::TellCluster)) => {
             let told = node.controller.read(quorum::tell_cluster);
             told.map_or_else(ClusterAnswer::not_done, |told| done(node, &told))
@@ -62,7 +62,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
             let answer = node.ask_controller(&request).await;
             answer.map_or_else(|_| ClusterAnswer::not_done(), |answer| done(node, &answer))
         }
-        // All others are for the controller.
+        // Only the controller serves the remaining requests.
         _ if !node.controller.is_active() => ClusterAnswer::not_done(),
         Ok(ClusterRequest::CatchUp) => done(node, &[]),
         Ok(ClusterRequest::Command(command)) => {
@@ -81,12 +81,12 @@ fn done(node: &Node, payload: &[u8]) -> Bytes {
     ClusterAnswer::done(node.controller.applied_offset(), payload)
 }
 
-/// Strings and numbers cannot fail to serialise.
+/// Encodes a response as JSON. This cannot fail, since it has only strings and numbers.
 fn encode(answer: &CommandAnswer) -> Vec<u8> {
     serde_json::to_vec(answer).unwrap_or_default()
 }
 
-/// Answers a client's request that another broker has handed on.
+/// Handles a client's Kafka request that another broker has forwarded.
 async fn kafka(broker: &Arc<Broker>, caller: Caller, frame: Bytes) -> Option<Vec<u8>> {
     let peer = Peer::without_connection(Arc::new(caller));
     let answer = handle_here(broker, &peer, frame).ok()?.answer.await;

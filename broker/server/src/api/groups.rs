@@ -1,4 +1,4 @@
-//! The APIs of consumer groups: checks the client's rights, and lets the coordinator answer
+//! The consumer group APIs: authorizes each request, and passes it to the group coordinator
 //! ([`streamgauge_coordinators::group::service`]).
 
 use streamgauge_protocol::error::ErrorCode;
@@ -123,7 +123,7 @@ pub async fn delete(context: Context, mut request: DeleteGroupsRequest) -> Delet
             .with_group_id(id)
             .with_error_code(ErrorCode::GroupAuthorizationFailed.code())
     }));
-    // Without a message, clients show their own text for the code.
+    // Only NON_EMPTY_GROUP gets a message. For other codes, clients show their own text.
     for result in &mut response.results {
         result.error_message = (result.error_code == ErrorCode::NonEmptyGroup.code())
             .then(|| "The group is not empty. Stop its members first.".into());

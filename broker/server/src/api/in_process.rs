@@ -1,7 +1,7 @@
 //! Serves a Kafka client that runs inside this broker, on behalf of a caller of the HTTP API.
 //!
-//! Its requests take the same handlers as those from a socket, so ACLs, quotas and the audit apply.
-//! A request for another broker goes there over the inter-broker connection, with its caller.
+//! Its requests use the same handlers as those from a socket, so ACLs, quotas and the audit apply.
+//! A request for another broker is sent over the inter-broker connection, with its caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +18,10 @@ use streamgauge_security::Caller;
 
 use super::{Peer, handle, is_for_controller};
 
-/// How long another broker may take to answer.
+/// The timeout for a request to another broker.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
-/// A larger response has a single large batch, and is copied into working memory.
+/// The largest response that is copied without reserving working memory. A larger one consists of a
+/// single large batch.
 const UNRESERVED_BYTES_MAX: usize = 8 << 20;
 
 struct InProcess {
@@ -29,7 +30,8 @@ struct InProcess {
 }
 
 pub(crate) fn transport(broker: &Arc<Broker>, caller: Arc<Caller>) -> Arc<dyn Transport> {
-    // The client ignores addresses, but metadata lists only the brokers that have its listener.
+    // Set a listener although this client ignores addresses: Metadata lists only the brokers that
+    // have the client's listener.
     let listener = broker.node.config.advertised_listeners.first();
     let peer = Peer {
         listener: Arc::from(listener.map_or("", |it| &it.name)),

@@ -11,7 +11,7 @@ use streamgauge_security::{Operation, Resource};
 use super::Context;
 use super::kafka::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
-/// First version whose clients know PRODUCER_FENCED.
+/// First version that supports PRODUCER_FENCED.
 const FENCED_VERSION: i16 = 4;
 
 pub async fn handle(context: Context, request: InitProducerIdRequest) -> InitProducerIdResponse {

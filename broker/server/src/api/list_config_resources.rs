@@ -1,5 +1,5 @@
-//! ListConfigResources, versions 0 to 1 (KIP-714, KIP-1142): what has settings. Version 0 was
-//! called ListClientMetricsResources, and lists the subscriptions to client metrics only.
+//! ListConfigResources, versions 0 to 1 (KIP-714, KIP-1142): lists the resources that have configs.
+//! Version 0 was called ListClientMetricsResources, and lists only client metrics subscriptions.
 
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_config::ConfigImage;
@@ -44,7 +44,7 @@ pub async fn handle(
     }
     let controller = &context.broker.node.controller;
     let resources = controller.read(|image| {
-        // A type that is named twice is listed once.
+        // Iterate over the known types, so that a type requested twice is listed once.
         let wanted = TYPES.iter().filter(|known| types.contains(known));
         wanted.flat_map(|known| resources(image, *known)).collect()
     });

@@ -1,11 +1,11 @@
 //! ListOffsets, versions 1 to 11.
 //!
 //! Special timestamps: -1 latest (the last stable offset for `read_committed`), -2 earliest, -3 the
-//! record of the largest timestamp (KIP-734), -4 earliest local (KIP-405), -5 latest tiered
-//! (KIP-1005), -6 earliest pending upload (KIP-1023). -5 finds nothing without records in the
-//! remote store, and -6 nothing unless a tiered topic has records that are not there yet. Any other
-//! number is a time, and asks for the first record at or after it, which is looked up inside its
-//! batch. If nothing is found, offset and timestamp are -1.
+//! record with the largest timestamp (KIP-734), -4 earliest local (KIP-405), -5 latest tiered
+//! (KIP-1005), -6 earliest pending upload (KIP-1023). -5 finds nothing if the remote store has no
+//! records, and -6 finds nothing unless a tiered topic has records that are not uploaded yet. Any
+//! other number is a time, and requests the first record at or after it, which is looked up inside
+//! its batch. If nothing is found, offset and timestamp are -1.
 
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
@@ -31,13 +31,13 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 const READ_COMMITTED: i8 = 1;
 
-/// First version whose answer has a leader epoch.
+/// First version whose response has a leader epoch.
 const LEADER_EPOCH_VERSION: i16 = 4;
 
 pub async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let read_committed = request.isolation_level == READ_COMMITTED;
-    // The partitions that still need the remote store by then get KAFKA_STORAGE_ERROR, and their
-    // downloads go on for the client's retry.
+    // Partitions that still wait for the remote store at this deadline get KAFKA_STORAGE_ERROR.
+    // Their downloads continue, for the client's retry.
     let deadline = Instant::now() + WAIT_MAX;
     let mut topics = Vec::with_capacity(request.topics.len());
     for ListOffsetsTopic {
@@ -118,7 +118,7 @@ async fn list(
         time_ms => (tiers.offset_for_timestamp(time_ms, offset_limit, deadline)).await,
     };
     found.map_err(|error| {
-        // A download logs its own failure.
+        // Do not log remote store errors: the download has already logged them.
         if RemoteError::of(&error).is_none() {
             logging::error!(%error, "log cannot be searched by time");
         }

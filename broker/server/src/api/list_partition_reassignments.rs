@@ -1,4 +1,4 @@
-//! ListPartitionReassignments, version 0 (KIP-455): the moves that are under way.
+//! ListPartitionReassignments, version 0 (KIP-455): the reassignments in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub async fn handle(
             .with_error_code(code.code())
             .with_error_message(None);
     }
-    // Each topic once, however often the request names it.
+    // Merge duplicate entries, so that each topic is listed once.
     let wanted = request.topics.map(|topics| {
         let mut wanted: BTreeMap<TopicName, BTreeSet<i32>> = BTreeMap::new();
         for topic in topics {

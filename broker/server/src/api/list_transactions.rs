@@ -16,7 +16,8 @@ use super::kafka::{
     ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
 };
 
-/// Kafka's states that never occur here. A filter by them finds nothing, but is no error.
+/// Kafka's transaction states that never occur here. Filtering by them is valid but matches
+/// nothing.
 const UNSEEN_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 pub async fn handle(
@@ -62,7 +63,8 @@ pub async fn handle(
         .with_transaction_states(listed.collect())
 }
 
-/// The pattern must match the whole id, and an empty pattern matches all ids, as in Kafka.
+/// Compiles the request's id pattern. As in Kafka, it must match the whole id, and an empty pattern
+/// matches all ids.
 fn pattern(request: &ListTransactionsRequest) -> Result<Option<Regex>, regex::Error> {
     let pattern = request.transactional_id_pattern.as_ref();
     let pattern = pattern.filter(|pattern| !pattern.is_empty());

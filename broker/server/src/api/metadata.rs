@@ -1,14 +1,15 @@
 //! Metadata, versions 0 to 13.
 //!
-//! Topics are requested by name, from version 10 on also by id. Without a list the answer has all
-//! topics; in version 0 an empty list means the same. Topics that do not exist are created if both
-//! the client and `auto.create.topics.enable` want it, see
+//! Topics are requested by name, from version 10 on also by id. Without a list, the response has
+//! all topics; in version 0 an empty list means the same. Missing topics are created if both the
+//! request and `auto.create.topics.enable` allow it, see
 //! [`streamgauge_node::services::auto_creation`]. The metadata log's topic is not shown.
 //!
-//! A broker that is gone is left out at once, except for librdkafka. From 2.10 on, that client
-//! stops trying a broker which the metadata lacks, but `send_offsets_to_transaction` goes on
-//! waiting for it if it was the group's coordinator (librdkafka's issue 5511). While the broker is
-//! still named, the client fails to reach it and asks for the new coordinator.
+//! A lost broker is omitted at once, except that librdkafka clients get a grace period. From 2.10
+//! on, librdkafka stops connecting to a broker that the metadata lacks, but
+//! `send_offsets_to_transaction` keeps waiting for it if it was the group's coordinator
+//! (librdkafka's issue 5511). While the broker is still listed, the client fails to reach it and
+//! looks up the new coordinator.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -29,13 +30,13 @@ use super::kafka::metadata_response::{
 use super::kafka::{BrokerId, MetadataRequest, TopicName};
 use super::{Context, Peer};
 
-/// First version whose clients know LISTENER_NOT_FOUND.
+/// First version that supports LISTENER_NOT_FOUND.
 const LISTENER_NOT_FOUND_VERSION: i16 = 6;
 
 /// Value of the authorized-operations fields if the client did not ask for them (KIP-430).
 pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
 
-/// The operations that the client may do on the cluster, if it may know them.
+/// The client's authorized operations on the cluster, or 0 if it lacks Describe on the cluster.
 pub fn cluster_operations(context: &Context) -> i32 {
     match context.rights.allow(Operation::Describe, Resource::Cluster) {
         true => context.rights.operations(Resource::Cluster),
@@ -109,7 +110,8 @@ fn brokers(broker: &Broker, peer: &Peer) -> Vec<MetadataResponseBroker> {
     };
     let (node, id) = (&broker.node, broker.node.id());
     let mut alive = node.brokers_alive_within(grace_ms);
-    // Without a majority, this broker sends clients to the others. Its own client cannot go there.
+    // Without a majority, this broker omits itself, so that clients use the other brokers. Add it
+    // back for the in-process client, which cannot connect to those.
     if !peer.has_connection() && alive.iter().all(|known| known.node_id != id) {
         alive.extend(node.controller.read(|image| image.broker(id).cloned()));
     }
@@ -179,7 +181,7 @@ fn named_topics(
             None => missing.push(name.clone()),
         }
     }
-    // Clients before version 4 cannot say whether they want topics created; they expect it.
+    // Before version 4, requests have no flag for auto-creation, and clients expect it.
     let may_create = (context.version < 4 || request.allow_auto_topic_creation)
         && broker.node.config.auto_create_topics_enable;
     answers.extend(missing.into_iter().map(|name| {
@@ -205,8 +207,8 @@ fn named_topics(
     answers
 }
 
-/// The metadata of a topic for clients. Brokers that are `unreachable` lack the client's listener:
-/// the client is told that their replicas are offline and that partitions they lead have no leader.
+/// Builds a topic's metadata for a client. `unreachable` has the brokers that lack the client's
+/// listener: their replicas are reported as offline, and the partitions they lead as leaderless.
 pub fn describe(broker: &Broker, topic: &Arc<Topic>, unreachable: &[i32]) -> MetadataResponseTopic {
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let partitions = (0..count)
@@ -254,18 +256,18 @@ pub fn describe(broker: &Broker, topic: &Arc<Topic>, unreachable: &[i32]) -> Met
         .with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
 }
 
-/// The leader epoch of a partition without a leader: that of the last known leader, or the first.
+/// The leader epoch to report for a leaderless partition: the last known leader's, or else 0.
 ///
-/// On -1, clients would forget their epoch, and librdkafka can then skip records. A replica's Raft
-/// term may be ahead of the leader's, and clients would ignore that leader.
+/// With -1, clients would forget their epoch, and librdkafka can then skip records. The local Raft
+/// term is not used either: it may be ahead of the leader's, so clients would ignore that leader.
 fn last_epoch(broker: &Broker, lost: Option<Leadership>, topic_id: Uuid, index: i32) -> i32 {
     let key = PartitionKey { topic_id, index };
     let last = lost.or_else(|| broker.node.cluster.told_leader(key));
     last.map_or(0, |last| last.leader_epoch)
 }
 
-/// Leaves out members that are not among the replicas shown to clients: a move was adding them, and
-/// they are to leave again.
+/// The ISR to report. It omits members that are not among the reported `replicas`: an earlier
+/// reassignment was adding them, and they will be removed again.
 fn in_sync(members: Vec<i32>, replicas: &[i32]) -> Vec<BrokerId> {
     let told = members.into_iter().filter(|id| replicas.contains(id));
     told.map(BrokerId).collect()
@@ -287,7 +289,7 @@ fn unknown_id(topic_id: Uuid) -> MetadataResponseTopic {
         .with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
 }
 
-/// A topic's name in the form of the codec.
+/// Converts a topic name to the protocol's type.
 pub fn topic_name(name: &str) -> TopicName {
     TopicName(StrBytes::from_string(name.to_owned()))
 }

@@ -1,5 +1,5 @@
-//! The Kafka APIs, one file for each: validate, act, answer. The table of versions is
-//! `streamgauge_protocol::versions`. Each handler checks its client's rights, as listed in
+//! The Kafka API handlers, one file for each API. The table of versions is
+//! `streamgauge_protocol::versions`. Each handler authorizes its client, as listed in
 //! `docs/reference/acls.md`.
 
 pub mod acls;
@@ -80,8 +80,8 @@ use streamgauge_protocol::versions::{Api, MONITORING};
 use streamgauge_replica::shard::event::Held;
 use streamgauge_security::Caller;
 
-/// The reason why a request ends its connection. Kafka closes the connection, too: what the client
-/// sent cannot be answered in a form that it would understand.
+/// A request error that closes the connection, as in Kafka, because there is no response that the
+/// client would understand.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     #[error("unreadable request: {0}")]
@@ -100,48 +100,48 @@ pub enum RequestError {
     FetchTooLong(#[from] streamgauge_protocol::fetch_response::TooLong),
 }
 
-/// An answer as it goes to the socket. It has no pieces if the request gets no answer.
+/// An encoded response, ready for the socket. `pieces` is empty if the request gets no response.
 #[derive(Debug, Default)]
 pub struct Answer {
     pub pieces: Vec<Bytes>,
-    /// The part of the time in which the broker only waited for something to answer with.
+    /// The part of the request's time that was spent only waiting for records.
     pub waited: Duration,
-    /// The client is over a quota, and is not heard for so long afterwards.
+    /// The throttle time: if the client is over a quota, its next request is not read for this
+    /// long.
     pub pause: Duration,
-    /// Close the connection afterwards. This is how a client that wants no answer learns of an
-    /// error.
+    /// Close the connection afterwards. This signals an error to a client that expects no response.
     pub close_after: bool,
 }
 
 pub type RequestFuture = Pin<Box<dyn Future<Output = Result<Answer, RequestError>> + Send>>;
 
-/// A request that has been started.
+/// A request in progress, with the future of its response.
 pub struct Handling {
     pub answer: RequestFuture,
 }
 
-/// Whether a frame holds a produce request. These may follow each other without waiting for
-/// answers. The first bytes of the frame are enough.
+/// Whether a frame holds a produce request. These may be pipelined, without waiting for earlier
+/// responses. The first bytes of the frame are enough.
 pub fn is_produce(frame: &[u8]) -> bool {
     frame::peek_api(frame).is_ok_and(|(api_key, _)| api_key == ApiKey::Produce as i16)
 }
 
-/// How long a request that found no controller waits before it is tried again.
+/// The backoff before retrying a forwarded request that did not reach the controller.
 const ASK_CONTROLLER_RETRY: Duration = Duration::from_millis(50);
 
-/// Maximum number of bytes that large requests may take together on their way to the controller.
-/// They share a queue of 32 MiB with Raft's messages ([`streamgauge_replica::peers::Limits`]).
-/// Small requests count by number only, and take another 8 MiB at most.
+/// The maximum total size of the large requests that are being forwarded to the controller. They
+/// share a queue of 32 MiB with Raft's messages ([`streamgauge_replica::peers::Limits`]). Small
+/// requests are limited only in number, and take at most another 8 MiB.
 pub const FORWARDED_BYTES_MAX: usize = 8 << 20;
 const SMALL_FORWARDED_BYTES: usize = 32 << 10;
 
-/// Starts a request. A produce request has reached its partitions when this returns, unless it is
-/// transactional. A request that only the controller decides is forwarded if that is another broker
-/// (as with KIP-590).
+/// Starts handling a request. A produce request has reached its partitions when this returns,
+/// unless it is transactional or has deferred batches. A request that only the controller handles
+/// is forwarded if that is another broker (as with KIP-590).
 ///
-/// `memory` stands for the memory that the request takes. It is dropped when the request has been
-/// handled, and for a produce request when the batches are in the log. Requests that wait for other
-/// clients drop it at once, since those clients may need memory themselves.
+/// `memory` is the request's memory reservation. It is released when the request has been handled,
+/// and for a produce request when the batches are in the log. Requests that wait for other clients
+/// release it at once, since those clients may need memory themselves.
 pub fn handle(
     broker: &Arc<Broker>,
     peer: &Peer,
@@ -160,13 +160,13 @@ pub fn handle(
         && !broker.node.controller.is_active()
         && !alters_loggers()
     {
-        // A request that cannot be read closes the connection here. The controller would only fail
-        // to answer it. The handler does nothing yet.
+        // Decode the request first, so that a malformed one closes the connection here; the
+        // controller would just not respond. The handler's future is dropped without running.
         drop(handle_here(broker, peer, frame.clone())?);
         if frame.len() <= FORWARDED_BYTES_MAX {
             return Ok(hand_on(broker, peer, frame, memory));
         }
-        // This broker refuses the request with NOT_CONTROLLER. Most clients then turn to the
+        // Handle it locally, which fails with NOT_CONTROLLER. Most clients then send it to the
         // controller themselves.
         logging::debug!(
             bytes = frame.len(),
@@ -177,7 +177,7 @@ pub fn handle(
     handle_holding(broker, peer, frame, memory)
 }
 
-/// Whether these requests may have to wait until other clients have sent something.
+/// Whether requests of this API may have to wait for requests from other clients.
 fn waits_for_clients(key: ApiKey) -> bool {
     matches!(
         key,
@@ -185,12 +185,12 @@ fn waits_for_clients(key: ApiKey) -> bool {
     )
 }
 
-/// Whether only the controller decides the request in a frame.
+/// Whether a frame holds a request that only the controller handles.
 fn is_for_controller(frame: &[u8]) -> bool {
     frame::peek_api(frame).is_ok_and(|(key, _)| ApiKey::try_from(key).is_ok_and(is_controllers))
 }
 
-/// Whether only the controller decides these requests.
+/// Whether only the controller handles this API.
 fn is_controllers(key: ApiKey) -> bool {
     matches!(
         key,
@@ -213,12 +213,12 @@ fn is_controllers(key: ApiKey) -> bool {
     )
 }
 
-/// Asks the controller until one answers, as Kafka's `NodeToControllerRequestThread` does: clients
-/// wait while a controller is elected. A controller that was lost while it was asked may already
-/// have done what was asked; the client's answer then describes what the repeated request found.
+/// Forwards a request to the controller, with retries, as Kafka's `NodeToControllerRequestThread`
+/// does. So clients wait while a controller is elected. A controller that failed during the request
+/// may already have applied it; the client then gets the outcome of the retry.
 fn hand_on(broker: &Arc<Broker>, peer: &Peer, frame: Bytes, memory: Held) -> Handling {
     let (broker, peer) = (Arc::clone(broker), peer.clone());
-    // Half of the request timeout, so that clients which wait just as long still get an answer.
+    // Retry for half the request timeout, so that clients with that timeout still get a response.
     let patience_ms = broker.node.config.request_timeout_ms.unsigned_abs() / 2;
     let patience = Duration::from_millis(patience_ms);
     let answer = async move {
@@ -252,8 +252,8 @@ fn hand_on(broker: &Arc<Broker>, peer: &Peer, frame: Bytes, memory: Held) -> Han
                 ..Answer::default()
             });
         }
-        // Either this broker is the controller by now, or the request is refused here in the form
-        // that the client expects.
+        // Handle the request locally. Either this broker has become the controller, or the handler
+        // rejects it with a response that the client expects.
         handle_holding(&broker, &peer, frame, Some(memory))?
             .answer
             .await
@@ -263,7 +263,7 @@ fn hand_on(broker: &Arc<Broker>, peer: &Peer, frame: Bytes, memory: Held) -> Han
     }
 }
 
-/// Like [`handle`], but never forwards a request: this broker decides it.
+/// Like [`handle`], but always handles the request on this broker, without forwarding it.
 pub fn handle_here(
     broker: &Arc<Broker>,
     peer: &Peer,
@@ -282,7 +282,7 @@ fn handle_holding(
     let (header, api) = frame::take_request_header(&mut body)?;
     let version = header.api_version;
     if !api.serves(version) {
-        // A newer client sends its request again in a version that this answer lists (KIP-511).
+        // List the supported versions, so that a newer client can retry with one (KIP-511).
         if api.key == ApiKey::ApiVersions as i16 {
             return api_versions::unsupported_version(header.correlation_id).map(Handling::done);
         }
@@ -299,7 +299,8 @@ fn handle_holding(
     meter(request.context.account.clone(), || dispatch(request))
 }
 
-/// Starts a request, charges the time that threads work on it, and gives its answer the pause.
+/// Starts a request, charges its processing time to the client's quota, and sets the throttle time
+/// of its response.
 fn meter(
     account: Account,
     start: impl FnOnce() -> Result<Handling, RequestError>,
@@ -329,7 +330,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Checks the body with its guard, and decodes it.
+    /// Validates the lengths in the body, and decodes it.
     pub fn decode<R: Decodable>(&self) -> Result<R, RequestError> {
         let version = self.context.version;
         frame::decode_request(self.api, version, self.body.clone()).map_err(|source| {
@@ -341,7 +342,7 @@ impl Request {
         })
     }
 
-    /// Decodes the request, runs the handler and encodes its answer.
+    /// Decodes the request, runs the handler and encodes its response.
     fn answer<R, S, H, F>(self, handler: H) -> Result<Handling, RequestError>
     where
         R: Decodable,
@@ -364,7 +365,7 @@ impl Request {
     }
 }
 
-/// The error code and the message with which a client is told of an outcome.
+/// Converts an outcome to the error code and message of a response.
 fn told<T>(outcome: &Result<T, Refusal>) -> (i16, Option<StrBytes>) {
     match outcome {
         Ok(_) => (0, None),
@@ -375,7 +376,7 @@ fn told<T>(outcome: &Result<T, Refusal>) -> (i16, Option<StrBytes>) {
     }
 }
 
-/// Frames a response.
+/// Encodes a response as a frame.
 pub fn encode<S: Encodable + HeaderVersion>(
     name: &'static str,
     correlation_id: i32,
@@ -395,9 +396,9 @@ pub fn encode<S: Encodable + HeaderVersion>(
 }
 
 impl Handling {
-    /// Closes the connection after the answer if `is_so()` holds then. A client would otherwise
-    /// keep asking the broker that it is connected to, even one that has lost all others and knows
-    /// of no coordinator.
+    /// Closes the connection after the response if `is_so()` is then true. Otherwise a client would
+    /// keep retrying on this broker, even if it has lost all other brokers and knows no
+    /// coordinator.
     fn ending_connection_if(self, is_so: impl FnOnce() -> bool + Send + 'static) -> Self {
         Self {
             answer: Box::pin(async move {
@@ -415,7 +416,7 @@ impl Handling {
     }
 }
 
-/// Each API has one line here. A test compares the keys with those of the version table.
+/// Routes a request to its API's handler. A test compares these keys with the version table.
 fn dispatch(request: Request) -> Result<Handling, RequestError> {
     let unsupported = RequestError::Unsupported {
         name: request.api.name,

@@ -1,5 +1,5 @@
-//! Monitoring, version 0: an API of our own, see `streamgauge_protocol::monitoring`. Any broker
-//! answers for the whole cluster.
+//! Monitoring, version 0: Streamgauge's own API, see `streamgauge_protocol::monitoring`. Any broker
+//! serves it for the whole cluster.
 
 use streamgauge_protocol::monitoring::{MonitoringRequest, MonitoringResponse};
 use streamgauge_web::monitoring::{self, ApiRequest};

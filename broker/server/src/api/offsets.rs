@@ -1,5 +1,5 @@
-//! OffsetCommit, OffsetFetch and OffsetDelete: checks the client's rights to the group and to each
-//! topic, and lets the coordinator answer the rest.
+//! OffsetCommit, OffsetFetch and OffsetDelete: authorizes access to the group and to each topic,
+//! and passes the authorized part of the request to the group coordinator.
 
 use streamgauge_coordinators::group::service_offsets::{failed_commit, failed_fetch, fetch_each};
 use streamgauge_protocol::error::ErrorCode;
@@ -75,7 +75,7 @@ async fn fetch_group(
         .fetch_group(group, context.version, require_stable)
         .await;
     if fetched.error_code == 0 && !rights.are_unlimited() {
-        // A request for all offsets gets those that the client may see.
+        // A request for all offsets returns only the topics that the client may describe.
         fetched.topics.retain(|topic| {
             let name = name_of(context, &topic.name, topic.topic_id);
             name.is_ok_and(|name| rights.allow(Operation::Describe, Resource::Topic(&name)))

@@ -8,27 +8,27 @@ use tokio::sync::Notify;
 
 use super::produce::transactional::Turns;
 
-/// A client's connection, as handlers and logs need it.
+/// The state of a client's connection that handlers and logging need.
 #[derive(Clone)]
 pub struct Peer {
     pub address: SocketAddr,
-    /// The name of the listener that the client uses. Answers name the brokers' addresses there.
+    /// The name of the client's listener. Responses give the brokers' addresses on this listener.
     pub listener: Arc<str>,
     /// Wakes the connection's waiting fetch. A fetch registers it with the partitions it waits for.
     pub changed: Arc<Notify>,
     /// Keeps the connection's transactional produce requests in order.
     pub turns: Turns,
-    /// The user that the client has proven to be.
+    /// The client's authenticated principal, and its host.
     pub caller: Arc<Caller>,
-    /// The client's name and version, once it has told them (KIP-511).
+    /// The client's software name and version, once it has sent them in ApiVersions (KIP-511).
     pub software: Arc<OnceLock<(String, String)>>,
     /// The connection's share sessions end when the last clone is dropped.
     pub share: Arc<streamgauge_share::Connection>,
 }
 
 impl Peer {
-    /// A caller whose request another broker has forwarded, or the broker itself. Answers to such
-    /// requests hold no addresses for clients, so there is no listener.
+    /// Creates the peer for a forwarded request, or for the broker itself. It has no listener,
+    /// since responses to such requests contain no broker addresses.
     pub fn without_connection(caller: Arc<Caller>) -> Self {
         let address = SocketAddr::new(caller.host, 0);
         Self {
@@ -54,7 +54,7 @@ impl Peer {
         self.address.port() != 0
     }
 
-    /// Whether the client is librdkafka, or one of the libraries around it.
+    /// Whether the client is librdkafka, or a library built on it.
     pub fn is_librdkafka(&self) -> bool {
         self.software.get().is_some_and(|(name, version)| {
             name.starts_with("confluent-kafka-")

@@ -1,7 +1,7 @@
 //! SaslHandshake, versions 0 and 1.
 //!
-//! On a listener with SASL, `login` answers these requests. Elsewhere, a client that begins with
-//! one gets an error, as in Kafka, and says what is wrong instead of trying for ever.
+//! On a SASL listener, `login` handles these requests. On any other, the client gets an error, as
+//! in Kafka, so that it reports the problem instead of retrying for ever.
 
 use streamgauge_protocol::error::ErrorCode;
 

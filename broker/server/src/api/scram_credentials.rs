@@ -1,8 +1,8 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials, version 0 (KIP-554).
 //!
-//! Clients send salted passwords. The broker keeps only what it needs to check a login, and tells
-//! nobody more than the mechanism and the number of iterations. All changes of one user succeed
-//! together, or none does.
+//! Clients send salted passwords. The broker stores only what it needs to verify a login, and
+//! reveals only the mechanism and the iteration count. The changes for one user are applied
+//! atomically.
 
 use std::collections::BTreeMap;
 

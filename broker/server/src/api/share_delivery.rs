@@ -1,11 +1,13 @@
 //! ShareFetch and ShareAcknowledge, versions 1 and 2 (KIP-932, KIP-1206, KIP-1222).
 //!
-//! Acknowledgements are applied at once, and answered after their commit. A fetch begins after
-//! that, and waits for records for at most its `max_wait_ms`. The response has only the partitions
-//! with records, errors or acknowledgements. As in Kafka, membership in the group is not checked.
+//! Acknowledgements are applied at once, and the response waits for their commit. The fetch begins
+//! after that, and waits for records for at most its `max_wait_ms`. The response has only the
+//! partitions with records, errors or acknowledgements. As in Kafka, membership in the group is not
+//! checked.
 //!
-//! Java's consumer fails on most errors of a partition, so those of the share coordinator reach it
-//! as KAFKA_STORAGE_ERROR, NOT_LEADER_OR_FOLLOWER or UNKNOWN_TOPIC_OR_PARTITION, with a message.
+//! Java's consumer treats most partition errors as fatal. So errors of the share coordinator are
+//! returned as KAFKA_STORAGE_ERROR, NOT_LEADER_OR_FOLLOWER or UNKNOWN_TOPIC_OR_PARTITION, with a
+//! message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,10 +42,10 @@ use super::{Answer, Context, Handling, Request, RequestError};
 
 /// The acquire mode in which `max_records` may be exceeded up to the end of a batch.
 const BATCH_OPTIMIZED: i8 = 0;
-/// The acquire mode in which it may not.
+/// The acquire mode in which `max_records` is a strict limit.
 const RECORD_LIMIT: i8 = 1;
 
-/// The acknowledgements of each partition. `None` if it has none.
+/// For each partition, the pending commit of its acknowledgements, or `None` if it has none.
 type Commits = Vec<(PartitionKey, Result<Option<Commit>, Refusal>)>;
 
 /// The partitions of a response.
@@ -52,7 +54,7 @@ type Parts = BTreeMap<PartitionKey, ShareFetchPartition>;
 pub(super) fn fetch(request: Request) -> Result<Handling, RequestError> {
     let fetch: ShareFetchRequest = request.decode()?;
     let context = request.context;
-    // The request's frame must not stay in memory while it waits.
+    // Extract all that is needed now, so that the frame is freed before the request waits.
     let (limits, begun) = (limits(&context, &fetch), begin_fetch(&context, &fetch));
     Ok(Handling {
         answer: Box::pin(async move {
@@ -186,7 +188,7 @@ fn check_fetch(request: &ShareFetchRequest) -> Result<(), Refusal> {
         request.max_bytes,
         request.max_records,
     ];
-    // The renewed locks could run out while the request waits for records.
+    // A renewal must not also fetch: the renewed locks could expire while it waits for records.
     if request.is_renew_ack && wanted != [0; 4] {
         return invalid("a renewal must set MaxWaitMs, MinBytes, MaxBytes and MaxRecords to 0");
     }
@@ -236,7 +238,8 @@ fn begin_acknowledge(
     Ok((session, commits))
 }
 
-/// The commits are all under way, so waiting for them in turn takes as long as the slowest.
+/// Waits for the commits, and records their errors by partition. They all run concurrently, so
+/// awaiting them in sequence takes as long as the slowest.
 async fn await_commits(commits: Commits) -> Parts {
     let mut parts = Parts::new();
     for (key, commit) in commits {
@@ -252,7 +255,7 @@ async fn await_commits(commits: Commits) -> Parts {
     parts
 }
 
-/// Also returns for how long the request has waited for records.
+/// Serves a share fetch. Returns the response, and how long the request waited for records.
 async fn answer_fetch(
     context: &Context,
     session: Session,
@@ -275,7 +278,8 @@ async fn answer_fetch(
             }
         }
     }
-    // Other errors may last, and must not make the client ask without pause.
+    // Respond at once only if a leader has moved or nothing is readable. Other errors may persist,
+    // and would make the client retry in a tight loop.
     if has_moved || partitions.is_empty() {
         limits.deadline = Instant::now();
     }
@@ -310,7 +314,8 @@ async fn answer_fetch(
     (response, waited)
 }
 
-/// As in Kafka, a client that gets no session waits first: it asks again at once.
+/// Builds the error response for a fetch. At the session limit, it first waits until `deadline`, as
+/// Kafka does, because the client retries immediately.
 async fn refuse_fetch(
     context: &Context,
     refusal: Refusal,
@@ -329,7 +334,8 @@ async fn refuse_fetch(
     (response, begun.elapsed())
 }
 
-/// Names the leaders of partitions that have moved (KIP-951), and also returns their addresses.
+/// Groups the parts by topic, and adds leader hints for partitions that have moved (KIP-951). Also
+/// returns the addresses of those leaders.
 fn by_topic(context: &Context, parts: Parts) -> (Vec<ShareFetchTopic>, Vec<NodeEndpoint>) {
     let (mut topics, mut leaders) = (Vec::<ShareFetchTopic>::new(), BTreeSet::new());
     for (key, mut part) in parts {
@@ -368,7 +374,7 @@ fn told(refusal: Refusal) -> (i16, Option<StrBytes>) {
     (refusal.code.code(), message.map(StrBytes::from_string))
 }
 
-/// Finds partitions, and checks the right to read once for neighbours of the same topic.
+/// Looks up partitions, authorizing Read once for consecutive partitions of the same topic.
 struct Lookup<'a> {
     context: &'a Context,
     topic_id: Uuid,

@@ -1,8 +1,8 @@
-//! ShareGroupHeartbeat and ShareGroupDescribe, version 1 (KIP-932): checks the client's rights, and
-//! lets the coordinator answer.
+//! ShareGroupHeartbeat and ShareGroupDescribe, version 1 (KIP-932): authorizes the request and
+//! passes it to the group coordinator.
 //!
-//! A member gets a partition once the group has state for it. Until then, its heartbeat interval is
-//! shorter than the configured one.
+//! A partition is assigned to a member only once the group has state for it. Until then, the
+//! member's heartbeat interval is shorter than the configured one.
 
 use std::collections::HashSet;
 
@@ -36,7 +36,7 @@ async fn checked_heartbeat(
     request: ShareGroupHeartbeatRequest,
 ) -> Result<ShareGroupHeartbeatResponse, Refusal> {
     demand(context, Operation::Read, Resource::Group(&request.group_id))?;
-    // Kafka checks this before the rights on topics.
+    // Kafka also validates the member id before it authorizes the topics.
     if request.member_id.is_empty() {
         let message = "the member id is empty".to_owned();
         return Err(Refusal(ErrorCode::InvalidRequest, message));
@@ -80,7 +80,7 @@ async fn describe_one(context: &Context, group_id: &str) -> Result<DescribedGrou
     let members = described.members.iter();
     for topic in members.flat_map(|it| &it.assignment.topic_partitions) {
         let resource = Resource::Topic(&topic.topic_name);
-        // The message must not name the topic.
+        // The message must not reveal a topic that the client may not describe.
         let message = "the group reads topics that this client may not describe";
         let checked = context.rights.check(Operation::Describe, resource);
         checked.map_err(|code| Refusal(code, message.to_owned()))?;
@@ -88,7 +88,7 @@ async fn describe_one(context: &Context, group_id: &str) -> Result<DescribedGrou
     Ok(described)
 }
 
-/// Fails while the broker starts.
+/// Returns the share group's configuration. Fails while the broker is starting.
 pub(super) fn config_of(context: &Context, group_id: &str) -> Result<ShareGroupConfig, Refusal> {
     let (groups, controller) = (&context.broker.groups, &context.broker.node.controller);
     let config = controller.read(|image| groups.share_group_config(image, group_id));

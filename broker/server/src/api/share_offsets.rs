@@ -34,7 +34,7 @@ use super::kafka::{
 };
 use super::share_groups::{config_of, demand, message_of};
 
-/// An offset, a lag or an epoch that is not known.
+/// The value in a response for an unknown offset, lag or epoch.
 const UNKNOWN: i8 = -1;
 
 /// The partitions to look up, each with its topic's name.
@@ -94,7 +94,8 @@ async fn describe_group(
     Ok(described)
 }
 
-/// Returns the partitions that exist and that the client may describe, and answers for the others.
+/// Returns the requested partitions that exist and that the client may describe. The others are
+/// added to `described` without an offset.
 fn named_partitions(
     context: &Context,
     topics: Vec<DescribeShareGroupOffsetsRequestTopic>,
@@ -253,7 +254,7 @@ async fn delete_topics(
     Ok(responses.collect())
 }
 
-/// The outcome for one topic. The group had state for those in `known`.
+/// The result of deleting one topic's offsets. `known` has the topics with group state.
 fn deletion_of(
     id: Result<Uuid, ErrorCode>,
     known: &BTreeSet<Uuid>,
@@ -270,7 +271,7 @@ fn deletion_of(
     Ok(())
 }
 
-/// Checks that share groups are served, and that the client has this right on the group.
+/// Authorizes `operation` on the group, and fails while the broker is starting.
 fn admit(context: &Context, operation: Operation, group_id: &str) -> Result<(), Refusal> {
     demand(context, operation, Resource::Group(group_id))?;
     config_of(context, group_id).map(drop)

@@ -1,8 +1,8 @@
 //! GetTelemetrySubscriptions and PushTelemetry, version 0 (KIP-714): clients push their metrics,
-//! which then are in this broker's `/metrics`. [`streamgauge_node::telemetry`] has the rules.
+//! which this broker exposes at `/metrics`. [`streamgauge_node::telemetry`] has the rules.
 //!
-//! Clients are asked for values that count from their start (no delta temporality), because that is
-//! what Prometheus expects of a counter.
+//! The broker requests cumulative values (no delta temporality), because that is what Prometheus
+//! expects of a counter.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use super::kafka::{
     PushTelemetryResponse,
 };
 
-/// In Kafka's order: clients take the first that they have.
+/// The accepted codecs, in Kafka's order. A client uses the first that it supports.
 const COMPRESSIONS: [Compression; 4] = [
     Compression::Zstd,
     Compression::Lz4,
@@ -30,8 +30,8 @@ const COMPRESSIONS: [Compression; 4] = [
     Compression::Snappy,
 ];
 
-/// So many pushes are read at a time. In memory, a push can take fifty times the bytes that it may
-/// unpack to, and it may have come in a few hundred.
+/// Limits how many pushes are decoded at once. A push of a few hundred bytes can decompress to the
+/// size limit, and take fifty times that much memory once decoded.
 static READING: Semaphore = Semaphore::const_new(2);
 
 pub async fn subscriptions(
@@ -79,7 +79,7 @@ pub async fn push(context: Context, request: PushTelemetryRequest) -> PushTeleme
 }
 
 async fn take(context: &Context, request: PushTelemetryRequest) -> Result<(), ErrorCode> {
-    /// Kafka keeps these ids for itself.
+    /// Client instance ids that Kafka reserves.
     const RESERVED: [Uuid; 2] = [Uuid::nil(), Uuid::from_u128(1)];
     let instance_id = request.client_instance_id;
     if RESERVED.contains(&instance_id) {
@@ -106,9 +106,9 @@ async fn take(context: &Context, request: PushTelemetryRequest) -> Result<(), Er
     }
     let place = READING.acquire().await;
     let broker = Arc::clone(&context.broker);
-    // This takes a while if there are many metrics.
+    // Decode on a blocking thread, since a push with many metrics takes a while.
     let reading = blocking::run(move || {
-        // The client may go away while its push is read, so the place is held here.
+        // Hold the semaphore permit in this closure, which keeps running if the client disconnects.
         let _place = place;
         let bytes =
             decompress(codec, &request.metrics, bytes_max).map_err(|error| match error {
@@ -126,7 +126,7 @@ async fn take(context: &Context, request: PushTelemetryRequest) -> Result<(), Er
 fn client(context: &Context) -> Client {
     let software = context.peer.software.get();
     let (software_name, software_version) = software.cloned().unwrap_or_else(|| {
-        // As Kafka calls clients that have not told their name.
+        // Kafka also uses "unknown" for a client that has not sent its software name.
         let unknown = || "unknown".to_owned();
         (unknown(), unknown())
     });

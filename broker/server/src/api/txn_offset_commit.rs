@@ -21,18 +21,15 @@ use super::kafka::txn_offset_commit_response::{
 };
 use super::kafka::{TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-/// First version that names topics by id, and whose clients know GROUP_ID_NOT_FOUND and
-/// STALE_MEMBER_EPOCH.
+/// First version that names topics by id and supports GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
 const TOPIC_ID_VERSION: i16 = 6;
-/// First version whose clients leave it to this request to add the offsets partition to the
-/// transaction.
+/// First version in which this request itself adds the offsets partition to the transaction.
 const ADDS_PARTITION_VERSION: i16 = 5;
-/// First version whose clients know TRANSACTION_ABORTABLE.
+/// First version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION: i16 = 4;
-/// Clients before this version may crash when they are told that a coordinator is loading
-/// (KAFKA-7296).
+/// Clients before this version may crash on COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).
 const LOADING_VERSION: i16 = 2;
-/// The batches of coordinators have no sequence.
+/// The sequence number in batches that a coordinator writes.
 const NO_SEQUENCE: i32 = -1;
 
 pub async fn handle(
@@ -61,7 +58,7 @@ pub async fn handle(
     response
 }
 
-/// Checks the client's rights on the transactional id and the group.
+/// Authorizes the client for the transactional id and the group.
 fn check_ids(context: &Context, request: &TxnOffsetCommitRequest) -> Result<(), ErrorCode> {
     let transaction = Resource::TransactionalId(&request.transactional_id);
     context.rights.check(Operation::Write, transaction)?;
@@ -70,7 +67,7 @@ fn check_ids(context: &Context, request: &TxnOffsetCommitRequest) -> Result<(), 
         .check(Operation::Read, Resource::Group(&request.group_id))
 }
 
-/// `ids` has the topic ids that the client gave.
+/// Handles a request whose topics all have names. `ids` has any topic ids that the client sent.
 async fn handle_named(
     context: &Context,
     mut request: TxnOffsetCommitRequest,
@@ -159,7 +156,8 @@ async fn commit(
         let ids = ids.filter_map(|name| image.topic(&name).map(|topic| (name, topic.topic_id)));
         ids.collect()
     });
-    // A topic that was recreated meanwhile must not inherit the offset.
+    // Prefer the client's topic ids, so that a topic recreated meanwhile does not inherit the
+    // offset.
     topic_ids.extend(given_ids.clone());
     let groups = &context.broker.groups;
     match context.version >= TOPIC_ID_VERSION {
@@ -172,8 +170,8 @@ async fn commit(
     }
 }
 
-/// Asks the transaction's coordinator whether the group's offsets partition is part of it, before
-/// its first batch there.
+/// Verifies with the transaction coordinator that the group's offsets partition is part of the
+/// transaction, before the transaction's first batch is written to that partition.
 async fn verified(
     context: &Context,
     request: &TxnOffsetCommitRequest,
@@ -212,8 +210,8 @@ async fn verified(
     Ok(guard)
 }
 
-/// The error that the client gets, chosen so that its version retries correctly
-/// (`CoordinatorOperationExceptionHelper`).
+/// Maps an error to one that clients of this version retry correctly, like Kafka's
+/// `CoordinatorOperationExceptionHelper`.
 fn told(code: ErrorCode, version: i16) -> ErrorCode {
     let code = match code {
         ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,

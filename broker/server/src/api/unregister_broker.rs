@@ -1,9 +1,9 @@
-//! UnregisterBroker, version 0 (KIP-631): removes a broker that is gone from the cluster.
+//! UnregisterBroker, version 0 (KIP-631): removes a stopped broker from the cluster.
 //!
-//! Kafka lets any broker be unregistered. Here the broker must have stopped, or it would go on
-//! serving unseen. It must also hold no replicas, because they would count in majorities and never
-//! come back. The broker may return with the data directory that it had, but with no other, since
-//! it has voted on the metadata.
+//! Unlike in Kafka, the broker must have stopped, or it would keep serving while unregistered. It
+//! must also hold no replicas, because they would count towards Raft majorities although they never
+//! return. The broker may later rejoin, but only with its former data directory, since it has voted
+//! on the metadata.
 
 use streamgauge_cluster::controller::decide::unregister_broker;
 use streamgauge_protocol::codec::StrBytes;

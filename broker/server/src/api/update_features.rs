@@ -1,8 +1,8 @@
 //! UpdateFeatures, versions 0 to 2 (KIP-584, KIP-778, KIP-1022): raises `metadata.version`.
 //!
-//! All features of a request are changed or none. `transaction.version` and
-//! `group.version` have one level only, `share.version` stays at 2, and other features of Kafka are
-//! not there. What a level means is explained in [`streamgauge_cluster::controller::levels`].
+//! A request changes all of its features or none. `transaction.version` and `group.version` have
+//! only one level, `share.version` stays at 2, and Kafka's other features are not supported.
+//! [`streamgauge_cluster::controller::levels`] explains the levels.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,7 @@ pub async fn handle(context: Context, request: UpdateFeaturesRequest) -> UpdateF
         .with_error_message(message)
 }
 
-/// The levels that the other brokers say they know, those that run.
+/// Queries each other live broker for the `metadata.version` levels that it supports.
 async fn levels_of_running(node: &Node) -> BTreeMap<i32, Levels> {
     let others = node.controller.read(|image| image.broker_ids());
     let others = others
@@ -78,7 +78,7 @@ async fn levels_of_running(node: &Node) -> BTreeMap<i32, Levels> {
         .filter(|id| *id != node.id() && node.cluster.is_alive(*id));
     let asked = others.map(|id| async move {
         let readiness = node.readiness_of(id).await;
-        // A broker that does not answer may be starting with the last release.
+        // Assume the previous release if a broker does not respond: it may be starting with that.
         let last_release = Levels {
             max: LAST_RELEASE,
             ..KNOWN
@@ -88,7 +88,8 @@ async fn levels_of_running(node: &Node) -> BTreeMap<i32, Levels> {
     join_all(asked).await.into_iter().collect()
 }
 
-/// Decides about one feature. `running` has the levels that running brokers know.
+/// Validates one feature update and returns its record, if it needs one. `running` has the levels
+/// that the running brokers support.
 fn decide(
     image: &Image,
     own_id: i32,

@@ -1,9 +1,9 @@
 //! WriteTxnMarkers, versions 1 and 2 (KIP-98, KIP-1228): ends transactions in partitions that this
 //! broker leads.
 //!
-//! The brokers of this cluster have their own request for this (`services::markers`). This API
-//! is for Kafka's tools, which end transactions that hang (`kafka-transactions --abort`, KIP-664).
-//! The answer for a partition comes when its marker is committed.
+//! Brokers use an internal request for this (`services::markers`). This API is for Kafka's tools,
+//! which abort hanging transactions (`kafka-transactions --abort`, KIP-664). A partition's result
+//! is returned once its marker is committed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The listening sockets: take connections in, within the limits.
+//! The listening sockets, which accept connections subject to limits and quotas.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,14 +25,14 @@ use super::memory::MemoryBudget;
 /// A connection that would have to wait longer for its quota is closed, as in Kafka.
 const QUOTA_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Memory for large requests of all clients that have not logged in.
+/// The memory budget for large requests, shared by all unauthenticated clients.
 const STRANGERS_BYTES: usize = 16 << 20;
 
 /// Memory for requests in flight where the configuration sets no bound.
 const UNBOUNDED_REQUEST_BYTES: usize = usize::MAX >> 8;
 
-/// Opens the listening socket. An unspecified IPv6 address takes IPv4 as well, since clients
-/// resolve `localhost` to either.
+/// Opens the listening socket. An unspecified IPv6 address also accepts IPv4, since clients resolve
+/// `localhost` to either.
 pub fn listen(address: SocketAddr, config: &BrokerConfig) -> io::Result<TcpListener> {
     let socket = Socket::new(
         Domain::for_address(address),
@@ -43,7 +43,8 @@ pub fn listen(address: SocketAddr, config: &BrokerConfig) -> io::Result<TcpListe
     if address.is_ipv6() && address.ip().is_unspecified() {
         socket.set_only_v6(false)?;
     }
-    // Connections inherit the sizes. The window of a connection is agreed on before it is accepted.
+    // Set the buffer sizes on the listener, from which connections inherit them, because the TCP
+    // window is negotiated before a connection is accepted.
     if let Some(bytes) = config.socket_receive_buffer_bytes {
         socket.set_recv_buffer_size(bytes)?;
     }
@@ -56,11 +57,11 @@ pub fn listen(address: SocketAddr, config: &BrokerConfig) -> io::Result<TcpListe
     TcpListener::from_std(socket.into())
 }
 
-/// A listener's gate and its socket.
+/// A listener's gate, which handles TLS and authentication, and its socket.
 pub type Listening = (Arc<Gate>, TcpListener);
 
-/// Accepts and serves connections of all listeners until told to stop; then waits for those that
-/// are open. Limits and memory are common to all listeners.
+/// Accepts and serves connections on all listeners until `stopping` is set, then waits for the open
+/// ones to end. The listeners share the connection limits and memory budgets.
 pub async fn run(broker: Arc<Broker>, listeners: Vec<Listening>, stopping: watch::Receiver<bool>) {
     let admission = Admission::new(&broker.node.config);
     let memory = MemoryBudget::new(
@@ -132,7 +133,8 @@ async fn run_one(
             serving.await;
             drop(counted);
         });
-        // Further connections wait in the backlog meanwhile (KIP-612).
+        // Pause if over the broker's connection rate (KIP-612). New connections wait in the
+        // backlog.
         if let Some(rate) = Rate::new(
             broker
                 .node
@@ -176,9 +178,9 @@ async fn serve(
     use connection::ConnectionError;
     match connection::serve(broker, memory, stream, place, address, gate, stopping).await {
         Ok(()) => {}
-        // Clients come and go without goodbyes.
+        // Clients often disconnect abruptly, so this is no warning.
         Err(ConnectionError::Io(error)) => logging::debug!(%address, %error, "connection lost"),
-        // The gate has logged the reason.
+        // The `Gate` has already logged why authentication failed.
         Err(ConnectionError::Refused) => {}
         Err(error) => logging::warn!(%address, %error, "connection closed"),
     }

@@ -1,7 +1,7 @@
 //! Keeps the addresses of the other brokers in a file, `peer-addresses`, as JSON.
 //!
-//! The metadata has them, too. But after a crash around a snapshot, a broker may have no metadata
-//! until it has heard from the controller, and the controller may be none of the initial voters.
+//! The metadata has these addresses too. But after a crash around a snapshot, a broker may have no
+//! metadata until it reaches the controller, which need not be one of the initial voters.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,12 +16,12 @@ const FILE: &str = "peer-addresses";
 
 type Addresses = BTreeMap<i32, String>;
 
-/// The addresses that were last known. They are only hints, so the file may be missing.
+/// Reads the last known addresses. They are only hints, so a missing file is no error.
 pub fn read(directory: &Path) -> Addresses {
     serde_json::from_slice(&fs::read(directory.join(FILE)).unwrap_or_default()).unwrap_or_default()
 }
 
-/// Keeps the file in step with the metadata. Ends with the controller.
+/// Rewrites the file whenever the addresses in the metadata change, until the controller stops.
 pub async fn follow(node: Arc<Node>, mut written: Addresses) {
     let mut changes = node.controller.changes();
     changes.mark_changed();

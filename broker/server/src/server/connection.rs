@@ -1,17 +1,17 @@
-//! One client's connection: bytes to frames, frames to handlers, answers back in order.
+//! One client connection: splits the input into frames, passes them to the handlers, and writes the
+//! responses in order.
 //!
-//! Kafka handles a connection's requests one after another. So do we, but for produce requests:
-//! those that follow each other are handed to the log as they arrive and answered in order as they
-//! commit, so that a producer with several in flight shares one sync among them. Everything else
-//! begins when all before it has been answered.
+//! As in Kafka, a request starts only when all earlier ones have been answered. The exception is
+//! consecutive produce requests: they are passed to the log as they arrive and answered in order as
+//! they commit, so that a producer's in-flight requests share one sync.
 //!
-//! Each connection has memory of its own for one small request, so small requests get through
-//! whatever other clients do. Everything else takes a share of the broker's budget (`memory`). A
-//! request that must wait for those before it takes no share yet, and is not read any further.
+//! Each connection has its own memory for one small request, so other clients cannot block small
+//! requests. All other requests reserve a share of the broker's budget (`memory`). A request that
+//! must wait for earlier ones reserves nothing yet, and is not read any further.
 //!
-//! Until a client of SASL has logged in, its frames go to the [`Session`], and it gives way to new
-//! connections when the broker is full. A client over its quota gets its answer at once, with the
-//! time to pause, and is not heard for so long (KIP-219).
+//! Until a SASL client has authenticated, its frames go to the [`Session`], and a new connection
+//! may evict it at the connection limit. A client over its quota gets its response at once, with
+//! the throttle time, and its connection is muted for that time (KIP-219).
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -39,13 +39,13 @@ use super::memory::{MemoryBudget, MemoryShare};
 use super::pace::{self, Fault, Memory, Pace};
 use crate::api::{self, Handling, Peer};
 
-/// Requests of one connection that may be under way at once; a producer has five by default.
+/// The most in-flight requests per connection. A producer has five by default.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// Slices given to the kernel in one write; Linux takes no more than 1024.
+/// The most slices in one vectored write. Linux accepts no more than 1024.
 const WRITE_SLICES_MAX: usize = 256;
 
-/// Why a connection ended, other than by its client's leaving.
+/// Why a connection ended, unless the client closed it normally.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
     #[error("{0}")]
@@ -70,7 +70,8 @@ pub enum ConnectionError {
     },
 }
 
-/// Memory for large requests. Strangers cannot take that of clients who have logged in.
+/// The memory budgets for large requests. Unauthenticated clients use `strangers`, so they cannot
+/// exhaust the memory of authenticated `clients`.
 #[derive(Clone)]
 pub struct Budgets {
     pub clients: MemoryBudget,
@@ -125,19 +126,19 @@ pub async fn serve(
 struct Connection {
     broker: Arc<Broker>,
     budgets: Budgets,
-    /// The one of the budgets that counts now.
+    /// The budget in use: `budgets.strangers` until a SASL login, otherwise `budgets.clients`.
     memory: MemoryBudget,
     stream: Stream,
     place: Place,
     peer: Peer,
     gate: Arc<Gate>,
-    /// `None` on a listener without SASL.
+    /// The SASL authentication state. `None` on a listener without SASL.
     session: Option<Session>,
-    /// A frame that the session has claimed. It waits until all before it have been answered.
+    /// A frame for the SASL session, held until all earlier requests have been answered.
     for_session: Option<(Bytes, Held)>,
     /// The deadline for the first login, until that has happened.
     login_by: Option<Instant>,
-    /// The end of the pause that a quota demands.
+    /// The end of the throttle time, while the connection is muted for exceeding a quota.
     muted_until: Option<Instant>,
     frames: FrameBuffer,
     /// The connection's own memory, in bytes, for small requests that are being handled.
@@ -146,23 +147,23 @@ struct Connection {
     share: Option<MemoryShare>,
     /// Each request in flight that has a share of the budget holds a clone of this.
     large_in_flight: Arc<()>,
-    /// The pace of the next request, once it has begun.
+    /// The slow-client checks for the request being received, from its first byte on.
     pace: Option<Pace>,
     in_flight: InFlight,
     only_produce_in_flight: bool,
-    /// A small request that must wait until all before it have been answered.
+    /// A small request that must wait until all earlier requests have been answered.
     held: Option<(Bytes, Held)>,
     idle_max: Duration,
 }
 
-/// The input that a connection waits for, besides answers to its requests.
+/// What a connection waits for, besides the responses to its in-flight requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Input {
     /// More bytes of the next request.
     Bytes,
     /// Memory for the next request.
     Memory,
-    /// Nothing: what is in flight must be answered first.
+    /// No input: the in-flight requests must be answered first.
     Nothing,
 }
 
@@ -195,8 +196,8 @@ impl Connection {
                         return Ok(());
                     }
                 }
-                // A client that has an answer coming may still send; one that has none is not
-                // waited for once the broker stops.
+                // On shutdown, close the connection only once it is idle. While a response is
+                // pending, the client may still send requests.
                 () = stopped(&mut stopping), if idle => return Ok(()),
                 () = self.place.displaced(), if !self.place.is_kept() => {
                     return Err(ConnectionError::Displaced);
@@ -213,13 +214,14 @@ impl Connection {
                     self.muted_until = None;
                 }
                 () = granted(&mut self.share), if input == Input::Memory => {}
-                // This stands last, so that no client is judged while bytes of it can be read.
+                // This branch is last, so that readable bytes are counted before the client is
+                // checked for slowness.
                 () = until(next_check), if next_check.is_some() => self.check_pace()?,
             }
         }
     }
 
-    /// Takes the client for the user of its certificate, or gets ready for its login.
+    /// Prepares for a SASL login, or else authenticates the client by its TLS certificate, if any.
     async fn identify(&mut self) -> Result<(), ConnectionError> {
         let (node, host) = (&self.broker.node, self.peer.address.ip());
         if self.session.is_some() {
@@ -243,7 +245,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes one step of a login.
+    /// Handles one frame of a SASL login and writes the response.
     async fn log_in(&mut self, frame: Bytes) -> Result<(), ConnectionError> {
         let session = self.session.as_mut().ok_or(ConnectionError::Refused)?;
         let (node, host, begun) = (&self.broker.node, self.peer.address.ip(), Instant::now());
@@ -273,13 +275,14 @@ impl Connection {
         self.write(vec![answer]).await
     }
 
-    /// Starts as many requests as the received bytes hold, and says what is wanted next.
+    /// Starts as many of the received requests as possible, and returns what to wait for next.
     fn next_input(&mut self) -> Result<Input, ConnectionError> {
         loop {
-            // A request that has memory already is finished first, so that no pause holds memory.
+            // Finish a request that already has memory before muting, so that a muted connection
+            // holds none.
             let is_muted = self.muted_until.is_some() && self.share.is_none();
             if is_muted && self.frames.is_empty() {
-                // Reading shows whether the client has left.
+                // Keep reading while muted, to detect a disconnect.
                 return Ok(Input::Bytes);
             }
             let must_wait = self.held.is_some() || self.for_session.is_some() || is_muted;
@@ -304,7 +307,7 @@ impl Connection {
                     continue;
                 }
             } else if frame::peek_api(next.start).is_err() {
-                // The API is not known yet.
+                // The request's API key and version have not arrived yet.
                 return Ok(Input::Bytes);
             }
             if !may_start {
@@ -378,8 +381,9 @@ impl Connection {
         Ok(())
     }
 
-    /// When to check the pace of the next request, if it has begun and is waited for. Between
-    /// requests, only the limit for idle connections counts.
+    /// Returns when to check next whether the current request arrives too slowly. `None` unless a
+    /// request is partly received and being waited for: between requests, only the idle timeout
+    /// applies.
     fn follow_pace(&mut self, input: Input) -> Option<Instant> {
         if input == Input::Nothing || self.frames.is_empty() {
             self.pace = None;
@@ -439,7 +443,7 @@ async fn until(deadline: Option<Instant>) {
 }
 
 async fn stopped(stopping: &mut watch::Receiver<bool>) {
-    // An error means that the sender is gone, which is a stop as well.
+    // An error means that the sender was dropped, which also counts as a stop.
     drop(stopping.wait_for(|stop| *stop).await);
 }
 
@@ -478,9 +482,9 @@ async fn read(
     })
 }
 
-/// Writes an answer. Meanwhile the connection's other requests make no progress. So if these are in
-/// the way of other clients, the client has until the next check to take the answer, and otherwise
-/// `time_max`.
+/// Writes a response within `time_max`. The connection's other requests make no progress meanwhile,
+/// so if they hold memory that other clients wait for (`is_in_the_way`), the write already fails at
+/// the next periodic check.
 async fn write_in_time(
     stream: &mut (impl AsyncWrite + Unpin),
     pieces: Vec<Bytes>,

@@ -1,6 +1,5 @@
-//! Everything of a broker but sockets, threads and the lock on its directory: metadata, groups, and
-//! the tasks that keep them in step. The simulator starts the same core on its own disks and
-//! networks.
+//! Starts the core of a broker: metadata, coordinators and their background tasks, but no sockets,
+//! threads or directory lock. The simulator starts the same core on its own disks and networks.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -69,16 +68,16 @@ pub struct Ground {
     pub shards: Vec<ShardHandle>,
     /// The other brokers. [`start`] connects to them.
     pub cluster: Arc<Cluster>,
-    /// Who is told of alerts.
+    /// The receivers of alert notifications.
     pub receivers: Receivers,
-    /// Hears of essential tasks that fail.
+    /// Collects the failures of essential tasks.
     pub failures: Failures,
 }
 
 /// How a broker identifies itself to the others.
 pub struct Identity {
     pub directory_id: Uuid,
-    /// `None` until the broker has learned it.
+    /// `None` if the data directory does not record a cluster id yet.
     pub cluster_id: Option<String>,
 }
 
@@ -86,16 +85,16 @@ pub struct Identity {
 pub struct Core {
     pub broker: Arc<Broker>,
     pub cluster_id: String,
-    /// Tells all tasks to end.
+    /// Signals all tasks to stop.
     pub stop: watch::Sender<bool>,
     pub tasks: Vec<JoinHandle<()>>,
 }
 
-/// Opens the metadata, connects to the other brokers through `connect` (a broker alone has no
-/// transport), and returns when the cluster knows this broker and is not being restored. Must be
-/// called on a tokio runtime.
+/// Opens the metadata and connects to the other brokers through `connect`, which returns no
+/// transport for a standalone broker. Returns once this broker is registered and any restore has
+/// finished. Must be called on a tokio runtime.
 ///
-/// A restore reads `store` in place of the configured one, as in the simulator.
+/// If `store` is given, as by the simulator, a restore reads it instead of the configured store.
 pub async fn start(
     ground: Ground,
     store: Option<&dyn Store>,
@@ -165,8 +164,9 @@ pub async fn start(
             cluster::leader_updates::announce(Arc::clone(&cluster), Arc::clone(&topics)),
         ),
     ];
-    // Other brokers may connect from here on: the metadata says which directories they must have.
-    // Opening the partitions goes on meanwhile, and the metadata's group does not wait for it.
+    // Other brokers may connect from here on, since their directory ids can be checked against the
+    // metadata. The partitions are still opening, but the metadata's Raft group does not wait for
+    // them.
     let inbox = Arc::new(ClusterInbox {
         cluster: Arc::clone(&cluster),
         placed,
@@ -191,8 +191,8 @@ pub async fn start(
             ),
         ));
     }
-    // This task tells the transport the addresses of brokers that have joined, so it starts once
-    // there is a transport. Without these addresses this broker may not reach the controller.
+    // This task passes the addresses of joined brokers to the transport, so it starts once there is
+    // a transport. Without these addresses this broker may not reach the controller.
     tasks.push(failures.spawn(
         "the follower of the voters",
         cluster::quorum::follow(
@@ -216,14 +216,14 @@ pub async fn start(
         peer: config.peer_address.clone(),
         levels: Some(levels::KNOWN),
     };
-    // An initial voter that comes back with a new directory may have been unregistered.
+    // An initial voter with a new data directory must join too: it may have been unregistered.
     let joins = !config.voters().contains(&config.node_id) || replacement_epoch(directory_id) > 0;
     let mut properties = properties;
     if joins && controller.read(|image| image.cluster_id().is_empty()) {
         logging::info!(voters = ?config.voters(), "joining the cluster");
         if properties.is_none() {
-            // Saved before this broker registers. Otherwise a second start would come with another
-            // directory id, and be refused.
+            // Save the directory id before registering. Otherwise a restart would generate another
+            // id, which the cluster would refuse.
             let cluster_id = cluster::quorum::cluster_to_join(&cluster, &config).await;
             let joining = meta_properties(&config, cluster_id, directory_id);
             joining.write(&*disk, &directory)?;
@@ -234,8 +234,8 @@ pub async fn start(
             joined = cluster::quorum::join(&cluster, &config, &info) => {
                 joined.map_err(ServeError::Refused)?;
             }
-            // A member that only lacked its metadata gets that, also if the initial voters are
-            // gone.
+            // An existing member that only lacked its metadata receives it by replication, even if
+            // the initial voters are gone.
             known = joined_cluster(&config, &controller, properties.as_ref()) => drop(known?),
             reason = cluster.disowned() => return Err(refused(reason)),
         }
@@ -268,7 +268,7 @@ pub async fn start(
         reason = cluster.disowned() => return Err(refused(reason)),
     }
 
-    // Clients are served once all partitions known to be here are open.
+    // Before serving clients, wait until all partitions known to be on this broker are open.
     controller.wait_applied(known_to).await;
 
     let (stop, stopping) = watch::channel(false);
@@ -418,8 +418,9 @@ pub async fn start(
     })
 }
 
-/// The first controller decides whether the cluster is restored. If it lacks the setting, the other
-/// initial voters must not serve its cluster, which has neither the lost records nor their ACLs.
+/// Fails if this broker is configured to restore, but the cluster was founded without a restore
+/// because its first controller lacked the setting. Such a cluster has neither the lost records nor
+/// their ACLs, so the other initial voters must not serve it.
 fn check_restore_has_begun(
     config: &BrokerConfig,
     controller: &Controller,
@@ -464,8 +465,8 @@ pub(super) fn meta_properties(
     }
 }
 
-/// Waits until this broker knows its cluster: the one that its directory and configuration name, or
-/// the one that its voters form now.
+/// Waits until the metadata has a cluster id, and returns it. Fails if the configuration or the
+/// data directory names another cluster.
 async fn joined_cluster(
     config: &BrokerConfig,
     controller: &Controller,
@@ -522,7 +523,7 @@ pub fn jobs_config(broker: &Broker) -> JobsConfig {
     }
 }
 
-/// A data directory belongs to one node of one cluster.
+/// Fails if the data directory belongs to another node or cluster than the configured one.
 pub(super) fn check_identity(
     config: &BrokerConfig,
     properties: Option<&MetaProperties>,
@@ -547,7 +548,7 @@ pub(super) fn check_identity(
     Ok(())
 }
 
-/// The directory in which a shard keeps the hard states of its groups.
+/// The directory in which a shard keeps the hard states of its Raft groups.
 pub fn shard_directory(directory: &Path, number: usize) -> PathBuf {
     directory.join(format!("{SHARD_DIRECTORY_PREFIX}-{number}"))
 }

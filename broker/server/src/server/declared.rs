@@ -1,7 +1,7 @@
 //! Applies the declarations of `streamgauge.declarations.dir` once the broker has started, as
 //! `apply -f` would.
 //!
-//! Several brokers may have the same directory: whoever comes second finds the topics as declared.
+//! Several brokers may be given the same directory. A later one finds nothing left to change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,18 +36,18 @@ use streamgauge_web::monitoring::check_dashboard;
 use crate::api::describe_configs::{self, RESOURCE_TOPIC};
 use crate::api::{self, Peer};
 
-/// Between two tries of what the cluster could not do yet.
+/// Retry interval for declarations that the cluster cannot apply yet.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// `IncrementalAlterConfigs`, and its operation that sets a value.
+/// The `IncrementalAlterConfigs` version to send, and the code of its SET operation.
 const ALTER_VERSION: i16 = 1;
 const SET: i8 = 0;
 
-/// A declaration that the cluster has not taken yet.
+/// A declaration that has not been applied yet.
 struct Waiting {
     file: String,
     wanted: NewTopic,
-    /// Why, as it was last logged.
+    /// The last logged reason for the delay.
     reason: String,
 }
 
@@ -122,7 +122,7 @@ pub async fn apply_directory(broker: Arc<Broker>) {
                 );
                 continue;
             }
-            // Another broker may just have created the topic, which is no news.
+            // Do not log `TopicAlreadyExists`: another broker may just have created the topic.
             let is_news = refusal.code != ErrorCode::TopicAlreadyExists;
             if is_news && next.reason != refusal.message {
                 logging::warn!(
@@ -203,7 +203,7 @@ async fn apply_dashboard(
     }
 }
 
-/// Whether another try can succeed without a change of the declaration.
+/// Whether the error is transient, so that a retry of the same declaration can succeed.
 fn may_pass(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -212,7 +212,7 @@ fn may_pass(code: ErrorCode) -> bool {
             | ErrorCode::RequestTimedOut
             | ErrorCode::KafkaStorageError
             | ErrorCode::TopicAlreadyExists
-            // Other brokers have yet to come.
+            // Not enough brokers have joined yet.
             | ErrorCode::InvalidReplicationFactor
     )
 }
@@ -257,9 +257,10 @@ async fn apply(broker: &Arc<Broker>, file: &str, wanted: &NewTopic) -> Result<()
     Ok(())
 }
 
-/// The config that recomputes a changed job, as `apply` would set it.
+/// Returns the `AGGREGATION_RESET` config that `apply` would set to recompute a changed job, if
+/// any.
 async fn reset_of(broker: &Arc<Broker>, text: &str) -> Result<Option<(String, String)>, Refusal> {
-    // The controller refuses a declaration with errors.
+    // Leave an invalid declaration for the controller to reject.
     let Some(job) = catalogue::declaration(text) else {
         return Ok(None);
     };
@@ -297,7 +298,8 @@ fn configs_in_force(node: &Node, topic: &str) -> Option<BTreeMap<String, String>
     Some(configs.collect())
 }
 
-/// Sets configs of a topic by a client's request, which the controller answers wherever it is.
+/// Sets topic configs with a local `IncrementalAlterConfigs` request, which reaches the controller
+/// on whichever broker it runs.
 async fn alter(
     broker: &Arc<Broker>,
     topic: &str,
@@ -320,7 +322,7 @@ async fn alter(
     let mut asked = frame::encode_request(0, "streamgauge", ALTER_VERSION, &request)
         .map_err(|error| failed(&error))?;
     let peer = Peer::without_connection(Caller::broker());
-    // The request's memory is not a client's, so nothing is to be given back.
+    // An internal request holds no memory from a budget, so pass an empty guard.
     let memory = Arc::new(());
     let handling = api::handle(broker, &peer, asked.split_off(FRAME_SIZE_BYTES), memory);
     let answer = handling.map_err(|error| failed(&error))?.answer.await;

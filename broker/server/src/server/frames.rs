@@ -1,9 +1,9 @@
 //! Splits the bytes that a connection receives into frames.
 //!
 //! Buffers grow in proportion to the bytes that have arrived, never to the size that a client
-//! announces. Small frames, and the beginning of a large frame, lie in one common buffer. A large
-//! frame then gets a buffer of its own, which grows in steps up to exactly the frame's size. All
-//! steps together copy little more than the frame once.
+//! announces. Small frames and the beginning of a large frame share one buffer. A large frame then
+//! gets its own buffer, which grows in steps up to exactly the frame's size. In total, the steps
+//! copy little more than the frame's size.
 
 use std::io;
 
@@ -14,10 +14,10 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// The largest frame, with its size field, that counts as small.
 pub const SMALL_FRAME_BYTES: usize = 32 * 1024;
 
-/// Bytes read from the socket at once while no large frame is under way.
+/// Bytes read from the socket at once while no large frame is being received.
 const READ_BYTES: usize = 16 * 1024;
 
-/// How many times larger a large frame's buffer is than the one before.
+/// The factor by which a large frame's buffer grows at each step.
 const LARGE_GROWTH: usize = 4;
 
 /// Bytes that have been received but not yet taken as frames.
@@ -53,7 +53,7 @@ impl NextFrame<'_> {
 }
 
 impl FrameBuffer {
-    /// `frame_bytes_max` does not count the size field.
+    /// Creates a buffer for frames of up to `frame_bytes_max`, excluding the size field.
     pub fn new(frame_bytes_max: usize) -> Self {
         Self {
             frame_bytes_max,
@@ -63,7 +63,7 @@ impl FrameBuffer {
         }
     }
 
-    /// Changes the limit, from the next frame on.
+    /// Changes the maximum frame size, from the next frame on.
     pub fn limit(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
     }
@@ -73,7 +73,7 @@ impl FrameBuffer {
         self.bytes_total
     }
 
-    /// Whether nothing of a next frame has arrived.
+    /// Whether no byte of the next frame has arrived.
     pub fn is_empty(&self) -> bool {
         self.large.is_none() && self.received.is_empty()
     }
@@ -96,8 +96,8 @@ impl FrameBuffer {
         }))
     }
 
-    /// The size of the buffer that the next frame, which must be a large one, needs before more of
-    /// it can be read; `None` while there is room.
+    /// Returns the buffer size that the next frame needs before more of it can be read, or `None`
+    /// while its buffer has room. The frame must be a large one.
     pub fn buffer_wanted(&self, frame_bytes: usize) -> Option<usize> {
         let (bytes, room) = match &self.large {
             Some(large) => (large.bytes.len(), large.bytes.capacity()),
@@ -118,7 +118,7 @@ impl FrameBuffer {
         large.bytes.reserve_exact(missing);
     }
 
-    /// Takes the next frame, which must be whole, without its size field.
+    /// Removes and returns the next frame, which must be complete, without its size field.
     pub fn take(&mut self, frame_bytes: usize) -> Bytes {
         let mut frame = match self.large.take() {
             Some(large) => Bytes::from(large.bytes),
@@ -136,7 +136,7 @@ impl FrameBuffer {
     pub async fn read(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
         let count = match &mut self.large {
             Some(large) => {
-                // The buffer may be larger than requested, but must not take in the next frame.
+                // The buffer may be larger than requested, so limit the read to this frame.
                 let end = large.bytes.capacity().min(large.frame_bytes);
                 let room = end.saturating_sub(large.bytes.len());
                 stream.read_buf(&mut (&mut large.bytes).limit(room)).await?

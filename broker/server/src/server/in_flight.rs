@@ -1,4 +1,4 @@
-//! The requests of a connection that are being handled, in the order of their answers.
+//! The in-flight requests of a connection, in the order in which they must be answered.
 //!
 //! There are few, so each wake-up polls them all. `FuturesOrdered` would instead wake the task once
 //! more for each request, and for that tokio wakes another thread.
@@ -40,8 +40,8 @@ impl InFlight {
         });
     }
 
-    /// Waits for the first request's answer. Answers that are ready behind it are joined with it,
-    /// so that one write sends them all. Safe to cancel.
+    /// Waits for the response to the oldest request. Later responses that are ready are appended to
+    /// it, so that one write sends them all. Safe to cancel.
     pub async fn next(&mut self, meters: &Requests) -> Result<Answer, RequestError> {
         poll_fn(|context| {
             for request in &mut self.0 {
@@ -54,7 +54,8 @@ impl InFlight {
     }
 
     fn join_to(&mut self, mut answer: Answer, meters: &Requests) -> Answer {
-        // A failure ends the connection, so the answers before it must be written first.
+        // Stop at a failed request: it closes the connection, so earlier responses must be written
+        // first.
         let is_answered = |request: &Request| matches!(request.answer, MaybeDone::Done(Ok(_)));
         while !answer.close_after
             && self.0.front().is_some_and(is_answered)

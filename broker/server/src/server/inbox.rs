@@ -19,12 +19,12 @@ use uuid::Uuid;
 
 use crate::api::for_brokers;
 
-/// Carries the shards' messages to the peers.
+/// Sends the shards' messages to other brokers.
 pub struct ShardOutbound(pub Arc<Cluster>);
 
 impl Outbound for ShardOutbound {
     fn send(&self, to: i32, messages: Vec<GroupMessage>) {
-        // Before the broker is connected nothing is owed to anybody; Raft sends it again.
+        // Until the transport is connected, drop the messages. Raft resends them.
         if let Some(peers) = self.0.peers() {
             peers.send(to, messages);
         }
@@ -37,7 +37,7 @@ impl Outbound for ShardOutbound {
     }
 }
 
-/// Takes what other brokers send.
+/// Receives the messages and requests of other brokers.
 pub struct ClusterInbox {
     pub cluster: Arc<Cluster>,
     pub placed: Placed,
@@ -47,7 +47,7 @@ pub struct ClusterInbox {
 }
 
 impl ClusterInbox {
-    /// Splits by shard, in order.
+    /// Groups `items` by the shard that owns their partition, preserving their order.
     fn by_shard<T>(&self, items: Vec<T>, key: impl Fn(&T) -> PartitionKey) -> Vec<Vec<T>> {
         let mut split: Vec<Vec<T>> = self.placed.shards.iter().map(|_| Vec::new()).collect();
         for item in items {
@@ -70,7 +70,7 @@ impl ClusterInbox {
 impl Inbox for ClusterInbox {
     fn raft(&self, from: i32, mut messages: Vec<GroupMessage>) {
         vanished::note_heard(&self.cluster, from);
-        // Raft sends dropped messages again.
+        // Dropping the messages is safe, because Raft resends them.
         if !self.cluster.accepts_raft_from(from) {
             return;
         }
@@ -85,7 +85,8 @@ impl Inbox for ClusterInbox {
         self.send_each(split, |groups| Event::Unreachable { broker: to, groups });
     }
 
-    /// Groups need not lie on the same shard everywhere.
+    /// Forwards the heartbeat to all shards: a Raft group may be on a different shard on each
+    /// broker.
     fn shard_heartbeat(&self, from: i32, mark: Mark) {
         vanished::note_heard(&self.cluster, from);
         for shard in &self.placed.shards {

@@ -9,7 +9,8 @@ use rustix::process::{Resource, getrlimit};
 use streamgauge_config::BrokerConfig;
 use streamgauge_protocol::memory::BUDGET;
 
-/// The state of jobs has another quarter, and the rest is for requests, logs and the allocator.
+/// The working memory's default share of the available memory. Job state gets another quarter, and
+/// the rest is for requests, logs and the allocator.
 const WORKING_MEMORY_PERCENT: u64 = 45;
 
 /// Sets the limit of the process's working memory budget.
@@ -24,7 +25,7 @@ pub(super) fn limit_working_memory(config: &BrokerConfig) {
     BUDGET.set_headroom(|| headroom_bytes().unwrap_or(usize::MAX));
 }
 
-/// How much more memory the process can take. `None` outside of Linux.
+/// How much more memory the process can allocate. `None` outside of Linux.
 fn headroom_bytes() -> Option<usize> {
     static AVAILABLE_BYTES: LazyLock<Option<u64>> = LazyLock::new(available_bytes);
     let status = fs::read_to_string("/proc/self/status").ok()?;
@@ -41,7 +42,8 @@ fn headroom_bytes() -> Option<usize> {
     least?.try_into().ok()
 }
 
-/// `None` if nothing tells.
+/// The smallest of the physical memory, the cgroup limit and the rlimits. `None` if all are
+/// unknown.
 pub(super) fn available_bytes() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let of_container = cgroup_limit(&groups, Path::new("/sys/fs/cgroup"));

@@ -1,18 +1,17 @@
 //! The memory budget for requests that are being received or handled, over all connections.
 //!
-//! Each large request has a share of the budget. The share grows with the bytes that arrive, never
-//! with the size that a client announces. A request gives its share back when it has been handled,
-//! and a produce request as soon as its batches are in the log. While the budget is used up,
-//! connections stop reading and TCP makes their clients wait. Small requests need no share: each
+//! Each large request has a share of the budget, which grows with the bytes that arrive, never with
+//! the size that the client announces. The share is released when the request has been handled, or
+//! for a produce request as soon as its batches are in the log. While the budget is exhausted,
+//! connections stop reading and TCP applies backpressure. Small requests need no share: each
 //! connection has a little memory of its own for them (see [`super::connection`]).
 //!
-//! Shares that grow in steps could deadlock, each holding what the others need. They cannot here,
-//! because one share at a time may exceed the budget. The oldest share that would have to wait gets
-//! this right, and from then on it gets all that it asks for. Its request therefore ends: either it
-//! is received and handled, or its client is too slow and is disconnected (see [`super::pace`]).
-//! Then the share is given back, and the right goes to the next one. No request waits for other
-//! clients while it holds a share (see [`crate::api::handle`]). So the budget is exceeded by one
-//! request at most, as in Kafka.
+//! Shares that grow in steps could deadlock, each holding what the others need. To prevent that,
+//! one share at a time may exceed the budget: the oldest that would have to wait. It is granted all
+//! that it requests, so its request always ends: either it is received and handled, or its client
+//! is too slow and is disconnected (see [`super::pace`]). Its share is then released, and the next
+//! one may exceed the budget. No request waits for other clients while it holds a share (see
+//! [`crate::api::handle`]). So the budget is exceeded by at most one request, as in Kafka.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use streamgauge_process::meters::Gauge;
 use tokio::sync::oneshot;
 
-/// Shared by all connections.
+/// A limit on the memory of requests, shared by all connections.
 #[derive(Clone)]
 pub struct MemoryBudget {
     ledger: Arc<Mutex<Ledger>>,
@@ -29,14 +28,14 @@ pub struct MemoryBudget {
 struct Ledger {
     bytes_max: usize,
     bytes_taken: usize,
-    /// Shows `bytes_taken` to the rest of the broker.
+    /// Publishes `bytes_taken` as a metric.
     gauge: Arc<Gauge>,
-    /// Shares are numbered by age.
+    /// The id of the newest share. Older shares have lower ids.
     next_id: u64,
-    /// Shares that wait for more, by id. The oldest is served first: a request that needs several
-    /// steps is not overtaken by requests that begin later.
+    /// The shares that wait for memory, by id. The oldest is served first, so that later requests
+    /// do not overtake one that grows in several steps.
     waiting: BTreeMap<u64, Wanted>,
-    /// The share that may exceed the budget.
+    /// The id of the one share that may exceed the budget.
     beyond: Option<u64>,
 }
 
@@ -45,7 +44,7 @@ struct Wanted {
     grant: oneshot::Sender<()>,
 }
 
-/// The memory of one request; given back when dropped.
+/// The memory reserved for one request. It is released on drop.
 pub struct MemoryShare {
     budget: MemoryBudget,
     id: u64,
@@ -55,7 +54,7 @@ pub struct MemoryShare {
 }
 
 impl MemoryBudget {
-    /// `gauge` shows how much of the memory is taken.
+    /// Creates a budget of `bytes_max`. `gauge` reports the bytes in use.
     pub fn new(bytes_max: usize, gauge: Arc<Gauge>) -> Self {
         let ledger = Ledger {
             bytes_max,
@@ -70,7 +69,7 @@ impl MemoryBudget {
         }
     }
 
-    /// An empty share, for a request that begins.
+    /// Creates an empty share for a new request.
     pub fn share(&self) -> MemoryShare {
         let mut ledger = self.lock();
         ledger.next_id += 1;
@@ -94,8 +93,8 @@ impl MemoryBudget {
 }
 
 impl MemoryShare {
-    /// Grows the share to `bytes` in all and returns true, or puts it in line and returns false.
-    /// Then [`Self::granted`] tells when to call this again.
+    /// Grows the share to a total of `bytes` and returns true, or queues it and returns false. In
+    /// that case, await [`Self::granted`] and call this again.
     pub fn reserve(&mut self, bytes: usize) -> bool {
         if let Some((more, granted)) = &mut self.wanted {
             if granted.try_recv().is_err() {
@@ -121,8 +120,8 @@ impl MemoryShare {
         false
     }
 
-    /// Waits for the memory that [`Self::reserve`] asked for. If the future is dropped, the share
-    /// keeps its place in line.
+    /// Waits for the memory that [`Self::reserve`] requested. If the future is dropped, the share
+    /// keeps its position in the queue.
     pub async fn granted(&mut self) {
         if let Some((more, granted)) = &mut self.wanted {
             // The ledger keeps the sender until it sends, so this cannot fail.
@@ -132,13 +131,13 @@ impl MemoryShare {
         }
     }
 
-    /// Whether the share holds memory, even if it has not noticed yet that this was granted.
+    /// Whether the share holds memory, including a grant that it has not received yet.
     pub fn holds_memory(&self) -> bool {
         let is_in_line = || self.budget.lock().waiting.contains_key(&self.id);
         self.bytes > 0 || self.is_waiting() && !is_in_line()
     }
 
-    /// Whether the share is in line for more memory.
+    /// Whether the share is queued for more memory.
     pub fn is_waiting(&self) -> bool {
         self.wanted.is_some()
     }
@@ -150,7 +149,7 @@ impl Drop for MemoryShare {
         if let Some((more, _)) = &self.wanted
             && ledger.waiting.remove(&self.id).is_none()
         {
-            // The memory has been granted, which this share had not noticed yet.
+            // The memory was granted, but not yet added to `self.bytes`. Release it too.
             self.bytes += *more;
         }
         ledger.give_back(self.id, self.bytes);
@@ -158,7 +157,7 @@ impl Drop for MemoryShare {
 }
 
 impl Ledger {
-    /// Takes bytes for a share that is not in line, unless it has to get in line.
+    /// Reserves `bytes` for a share that is not queued. Returns false if it must wait.
     fn take(&mut self, id: u64, bytes: usize) -> bool {
         let is_oldest = self
             .waiting
@@ -172,8 +171,8 @@ impl Ledger {
         may
     }
 
-    /// Whether the oldest share that wants memory gets it. It does if the budget suffices, or if no
-    /// other share exceeds the budget.
+    /// Whether the oldest share that requests memory may have it: true if the budget suffices, or
+    /// if no other share exceeds the budget.
     fn admits(&mut self, id: u64, bytes: usize) -> bool {
         if self.bytes_taken.saturating_add(bytes) <= self.bytes_max {
             return true;
@@ -192,7 +191,7 @@ impl Ledger {
         {
             self.bytes_taken = self.bytes_taken.saturating_add(bytes);
             if let Some(wanted) = self.waiting.remove(&oldest) {
-                // The receiver exists: a share that is dropped leaves the line first.
+                // The receiver exists, because a dropped share first removes itself from the queue.
                 let _ = wanted.grant.send(());
             }
         }

@@ -1,4 +1,4 @@
-//! The way in: sockets, connections, limits, shutdown.
+//! Broker startup and shutdown, and the Kafka listener's sockets, connections and limits.
 
 pub mod accept;
 mod addresses;

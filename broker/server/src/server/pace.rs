@@ -1,14 +1,14 @@
 //! Decides when a client sends its request too slowly and is disconnected.
 //!
-//! A request is checked once in each interval, from its first byte on. A client is disconnected if
-//! it has sent next to nothing in three intervals in a row, however much it sent before. So clients
-//! on bad links get through, as with Kafka, but nobody keeps a request open with single bytes.
-//! Between requests a client may be silent for `connections.max.idle.ms`.
+//! A request is checked once per interval, from its first byte on. A client is disconnected if it
+//! sends almost nothing for three intervals in a row, however much it sent before. So clients on
+//! slow links succeed, as with Kafka, but none can keep a request open by trickling bytes. Between
+//! requests a client may be idle for `connections.max.idle.ms`.
 //!
 //! While others wait for memory, a request with a share of the budget has less time: one interval
-//! if its client is slow, and two if not. Otherwise strangers could fill the memory and then go on
-//! slowly. A client is never blamed for the time in which its own request waits for memory, but
-//! that time has a limit, too.
+//! if its client is slow, and two otherwise. Without this, untrusted clients could fill the memory
+//! and then send slowly. The time that a request waits for memory does not count against its
+//! client, but has a limit of its own.
 
 use std::time::Duration;
 
@@ -22,33 +22,32 @@ const BYTES_MIN_WHEN_SHORT: u64 = 160 * 1024;
 const BYTES_MIN: u64 = 10 * 1024;
 /// Intervals in a row with fewer bytes than [`BYTES_MIN`] after which a client is disconnected.
 const SLOW_MAX: u32 = 3;
-/// Checks after which a request has waited too long for memory. Clients give up after about the
-/// same time.
+/// A request fails once this many checks have found it waiting for memory. Clients time out after
+/// about the same time.
 const WAITS_MAX: u32 = 3;
 
-/// The checks of one request.
+/// Tracks whether one request arrives fast enough.
 #[derive(Debug)]
 pub struct Pace {
     next_check: Instant,
     /// Bytes that the connection had received at the last check.
     bytes: u64,
-    /// The connection does not read, for lack of memory.
+    /// Whether the connection has stopped reading for lack of memory.
     is_waiting: bool,
-    /// Checks at which the request waited for memory.
+    /// The number of checks that found the request waiting for memory.
     waits: u32,
     /// Intervals in a row with fewer bytes than [`BYTES_MIN`].
     slow: u32,
-    /// At the last check, others waited for memory.
+    /// Whether other requests were waiting for memory at the last check.
     was_in_the_way: bool,
 }
 
-/// The state of the memory at a check. A request without a share neither waits for memory nor keeps
-/// others from it.
+/// The state of the memory budget at a check. Both flags are false for a request without a share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
     /// The request waits for more memory.
     pub is_wanted: bool,
-    /// Any request waits for memory of which this one has a share.
+    /// Another request waits for memory from the budget in which this one has a share.
     pub is_short: bool,
 }
 
@@ -80,22 +79,22 @@ impl Pace {
         self.next_check
     }
 
-    /// Notes that the connection does not read until it gets memory.
+    /// Records that the connection has stopped reading until it gets memory.
     pub fn waits_for_memory(&mut self) {
         self.is_waiting = true;
     }
 
-    /// Notes that the connection reads. If it could not do so before, the client gets a whole
-    /// interval from now on.
+    /// Records that the connection is reading. If it was waiting for memory, the interval restarts.
     pub fn reads(&mut self, now: Instant) {
         if std::mem::take(&mut self.is_waiting) {
             self.next_check = now + INTERVAL;
         }
     }
 
-    /// Checks a request that is still incomplete.
+    /// Checks the progress of an incomplete request. An error means that the client must be
+    /// disconnected.
     pub fn check(&mut self, now: Instant, bytes: u64, memory: Memory) -> Result<(), Fault> {
-        // A check that comes so late means that the broker itself stood still, not the client.
+        // Skip a check that is a whole interval late: the broker stalled, not the client.
         let is_late = now.saturating_duration_since(self.next_check) >= INTERVAL;
         let arrived = bytes.saturating_sub(self.bytes);
         self.next_check = now + INTERVAL;

@@ -1,9 +1,9 @@
 //! The start of a broker whose data directory is empty: it is either new, or has lost its disk.
 //!
-//! The broker asks the initial voters, and the brokers of `--join`, before it opens anything. If
-//! one of them knows its node id, the broker waits until the controller admits it, and saves the
-//! directory id that it is given. A crash before that leaves the directory empty, and the next
-//! start asks again.
+//! Before it opens anything, the broker queries the initial voters and the brokers of `--join`. If
+//! one of them recognises its node id, the broker waits until the controller admits it, and saves
+//! the directory id that it is given. A crash before that leaves the directory empty, so the next
+//! start queries again.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -36,10 +36,12 @@ use super::upgrade_check;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// The brokers of a running cluster dial a peer that is down at least once a second.
+/// How long a sole voter waits for a connection from an existing cluster. Running brokers dial a
+/// peer that is down at least once a second.
 const DIAL_PATIENCE: Duration = Duration::from_millis(1_500);
 
-/// Returns when the broker may start. `listener` is its socket for other brokers.
+/// If the data directory is empty, waits until the broker may start as a new or a readmitted one.
+/// `listener` is its socket for other brokers.
 pub(super) async fn if_empty(
     config: &BrokerConfig,
     disk: &dyn Disk,
@@ -70,8 +72,8 @@ pub(super) async fn if_empty(
     Ok(())
 }
 
-/// The settings with which to start. An initial voter of a restored cluster takes the id of the
-/// lost one.
+/// Returns the configuration to start with. In a restore, an initial voter with an empty directory
+/// adopts the lost cluster's id.
 pub(super) async fn config_for_restore(
     config: &Arc<BrokerConfig>,
     disk: &dyn Disk,
@@ -103,7 +105,8 @@ fn is_empty(disk: &dyn Disk, directory: &Path) -> Result<bool, ServeError> {
     }))
 }
 
-/// A sole initial voter has no peer to ask, but brokers that have joined keep dialling it.
+/// Fails if a member of an existing cluster connects. A sole initial voter has no peer to query,
+/// but brokers that have joined its cluster keep dialling it.
 async fn check_is_alone(
     config: &BrokerConfig,
     joining_peer: &JoiningPeer<'_>,
@@ -131,7 +134,8 @@ async fn check_is_alone(
     )))
 }
 
-/// Asks until a peer has answered. Returns `None` if the broker is new.
+/// Queries the peers until this broker is readmitted or refused. Returns `None` if it is a new
+/// broker.
 async fn ask_peers(
     config: &BrokerConfig,
     joining_peer: &JoiningPeer<'_>,
@@ -140,7 +144,7 @@ async fn ask_peers(
     let mut peers = config.join_peers();
     peers.extend(config.controller_quorum_voters.clone());
     peers.remove(&config.node_id);
-    // Once a peer has known this broker, the broker never starts as a new one.
+    // Once a peer has recognised this broker's id, the broker must not start as a new one.
     let mut is_known = false;
     // The last reason that was logged for each peer.
     let mut logged = BTreeMap::new();
@@ -153,7 +157,7 @@ async fn ask_peers(
         let responses = join_all(asking).await;
         let is_too_old = |it: &Result<_, _>| matches!(it, Err(ConnectionError::Release(_)));
         if responses.iter().any(is_too_old) {
-            // The peer has come up since the first check.
+            // Repeat the upgrade check: a peer that is too old has started since the first one.
             upgrade_check::check(joining_peer, &peers).await?;
         }
         let mut has_answer = false;

@@ -10,7 +10,7 @@ use streamgauge_replica::space::Space;
 use streamgauge_replica::topics::is_essential;
 use streamgauge_storage::disk::Disk;
 
-/// `None` if the broker writes until the disk refuses.
+/// Sets up the tracking of free disk space. `None` if the broker writes until the disk is full.
 pub(super) fn open(
     config: &BrokerConfig,
     disk: Arc<dyn Disk>,

@@ -68,10 +68,10 @@ pub enum ServeError {
     Controller(#[from] controller::ControllerError),
     #[error("listener {listener}: {source}{}", listen_help(.source))]
     Listen { listener: String, source: io::Error },
-    /// One line for each error.
+    /// The errors in the receivers file, one per line.
     #[error("errors in alert.receivers.file:\n{0}")]
     Receivers(String),
-    /// The validation errors, one per line.
+    /// The validation errors in the configuration of links, one per line.
     #[error("{0}")]
     Links(String),
     #[error("{part}: {reason}")]
@@ -100,14 +100,14 @@ fn listen_help(error: &io::Error) -> String {
     streamgauge_common::message::with_help("", help)
 }
 
-/// A broker that serves.
+/// A started broker, with the handles needed to stop it.
 pub struct RunningBroker {
     pub broker: Arc<Broker>,
     /// The address of the first listener, with the port that the system chose if none was set.
     pub address: SocketAddr,
-    /// Where the page is. Empty if `http.listeners` is.
+    /// The addresses of the web UI and the HTTP API. Empty if `http.listeners` is empty.
     pub http_addresses: Vec<SocketAddr>,
-    /// Hears of essential parts that fail.
+    /// Collects the failures of essential tasks and threads.
     pub failures: Failures,
     stop: watch::Sender<bool>,
     accepting: tokio::task::JoinHandle<()>,
@@ -122,8 +122,8 @@ pub struct RunningBroker {
     lock: DirectoryLock,
 }
 
-/// Runs a broker until the process is told to stop (SIGINT or SIGTERM), or until an essential part
-/// fails. The process must end after [`ServeError::Failed`].
+/// Runs a broker until the process receives SIGINT or SIGTERM, or until an essential part fails.
+/// The process must exit after [`ServeError::Failed`].
 pub async fn serve(config: BrokerConfig) -> Result<(), ServeError> {
     let failures = Failures::default();
     let mut serving = Box::pin(serve_until_told(config, &failures));
@@ -132,19 +132,19 @@ pub async fn serve(config: BrokerConfig) -> Result<(), ServeError> {
         failure = failures.first() => failure,
         served = &mut serving => return served,
     };
-    // An orderly stop could wait for the part that has failed. The other threads may write until
-    // the process ends, so the data directory must stay locked.
+    // Skip the orderly stop, which could hang on the failed part. Leak the future to keep the data
+    // directory locked, since other threads may write until the process exits.
     std::mem::forget(serving);
     Err(ServeError::Failed(failure))
 }
 
 async fn serve_until_told(config: BrokerConfig, failures: &Failures) -> Result<(), ServeError> {
-    // A broker that waits for the others of its cluster can be told to stop, too.
+    // Handle stop signals during startup too, which may wait for other brokers.
     let running = tokio::select! {
         running = start_guarded(config, failures) => running?,
         () = told_to_stop() => return Ok(()),
     };
-    // The warning is the last line of the start, where the user looks for the address.
+    // Log this warning last, where the user looks for the address.
     if let Some(warning) = port_warning(&running.broker.node.config, &running.http_addresses) {
         logging::warn!("{warning}");
     }
@@ -154,7 +154,7 @@ async fn serve_until_told(config: BrokerConfig, failures: &Failures) -> Result<(
     Ok(())
 }
 
-/// Names both ports if the HTTP listener did not get its default port.
+/// Returns a warning if the HTTP listener had to fall back from its default port to another.
 fn port_warning(config: &BrokerConfig, bound: &[SocketAddr]) -> Option<String> {
     let (wanted, taken) = (config.http_listeners.first()?.port, bound.first()?.port());
     (wanted != 0 && wanted != taken).then(|| {
@@ -184,7 +184,7 @@ pub async fn start(config: BrokerConfig) -> Result<RunningBroker, ServeError> {
     start_guarded(config, &Failures::default()).await
 }
 
-/// Like [`start`]; `failures` hears of essential parts that fail meanwhile, too.
+/// Like [`start`], but reports failures of essential parts to `failures`, even during startup.
 async fn start_guarded(
     mut config: BrokerConfig,
     failures: &Failures,
@@ -203,7 +203,7 @@ async fn start_guarded(
     let directory = data_directory(&config)?;
     let disk: Arc<dyn Disk> = Arc::new(ReclaimingDisk::start().map_err(ServeError::Threads)?);
     let properties = MetaProperties::read(&*disk, &directory)?;
-    // Refused before anything is opened.
+    // Reject another node's or cluster's directory before anything is opened.
     check_identity(&config, properties.as_ref())?;
     let peer_tls = config.security.peer_certs_dir.as_ref();
     let peer_tls = peer_tls
@@ -231,8 +231,8 @@ async fn start_guarded(
     raise_file_limit();
     super::machine::limit_working_memory(&config);
 
-    // Bound before the data is opened, so that a port that is taken costs nothing; clients that
-    // come early wait in the backlog.
+    // Bind before opening the data, so that a port conflict fails fast. Clients that connect early
+    // wait in the backlog.
     let (listeners, endpoints) = listen(&config)?;
     let address = listeners
         .first()
@@ -328,7 +328,8 @@ async fn start_guarded(
     let mut confirmation =
         Confirmation::new(&joining_peer, &peer_addresses, &cluster.earlier_peers);
     if is_new {
-        // Without metadata, the first connections to the last release would be refused.
+        // A new broker has no metadata, so confirm the previous release's peers first. Otherwise
+        // the first connections to them would be refused.
         confirmation.ask().await;
     }
     let Core {
@@ -371,7 +372,8 @@ async fn start_guarded(
         Arc::clone(&broker.node),
         saved_addresses,
     )));
-    // The lookup searches logs on blocking threads, which the simulator of the core cannot order.
+    // This is not in `core::start`, because the lookup of alert values searches logs on blocking
+    // threads, which the simulator cannot schedule.
     broker.connect_alert_values();
     let caching = broker.results.cache_in(directory.join("results.cache"));
     tasks.push(tokio::spawn(caching));
@@ -442,7 +444,7 @@ async fn start_guarded(
     })
 }
 
-/// How long a stopping broker waits for others to take over what it leads.
+/// How long a stopping broker waits for its leadership transfers to finish.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(3);
 
 impl RunningBroker {
@@ -480,10 +482,10 @@ impl RunningBroker {
         }
     }
 
-    /// Stops: no more requests, then everything that was appended is synced and the logs are
-    /// closed, so that the next start need not scan them.
+    /// Stops the broker. Stops serving requests, then syncs and closes the logs, so that the next
+    /// start need not scan them.
     pub async fn stop(mut self) {
-        // Nobody left to tell is fine.
+        // An error only means that no receiver is left.
         let _ = self.stop.send(true);
         let patience =
             Duration::from_millis(self.broker.node.config.shutdown_timeout_ms.unsigned_abs());
@@ -495,22 +497,22 @@ impl RunningBroker {
             self.auditing.abort();
         }
         self.hand_over().await;
-        // Nobody follows the leadership any more, and a member that waits for others would be
-        // waited for.
+        // No task tracks leadership changes any more, so resign here. Otherwise a member that waits
+        // for the rest of its group would keep its connection open and delay the shutdown.
         self.broker.resign_coordinators();
         let connections = async { tokio::join!(self.accepting, &mut self.serving_http) };
         if tokio::time::timeout(patience, connections).await.is_err() {
             logging::warn!("connections did not end in time");
             self.serving_http.abort();
         }
-        // Aggregations leave checkpoints, for which the partitions have to be there.
+        // Stop the jobs before the shards, because jobs write their checkpoints to partitions.
         if tokio::time::timeout(patience, self.jobs.stop())
             .await
             .is_err()
         {
             logging::warn!("aggregations did not end in time");
         }
-        // Its guard has reported a panic.
+        // A panic of this task has already been reported to `failures`.
         drop(self.crash_watch.await);
         for task in &self.tasks {
             task.abort();
@@ -529,12 +531,13 @@ impl RunningBroker {
             drop(closed.await);
         }
         for cleaner in self.cleaners {
-            // They were told at the beginning, and the shards have answered them.
+            // The cleaners are ending: they got the stop signal, and the shards have answered their
+            // requests.
             drop(cleaner.join());
         }
         for (shard, thread) in self.shards {
             drop(shard);
-            // Its guard has reported a panic.
+            // A panic of this thread has already been reported to `failures`.
             drop(thread.join());
         }
         drop(self.lock);
@@ -555,7 +558,7 @@ fn data_directory(config: &BrokerConfig) -> Result<PathBuf, ServeError> {
     }
 }
 
-/// Where people find the page, for links in messages. Empty if it is nowhere.
+/// The URL of the web UI, for links in messages. Empty if there is no HTTP listener.
 fn page_url(scheme: &str, addresses: &[SocketAddr]) -> String {
     match addresses.first() {
         Some(address) if address.ip().is_unspecified() => {
@@ -566,7 +569,7 @@ fn page_url(scheme: &str, addresses: &[SocketAddr]) -> String {
     }
 }
 
-/// Every open partition holds a file; the default limit of 1024 would be met early.
+/// Raises the soft limit on open files. Each open partition holds a file, so 1024 is too few.
 fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
@@ -623,16 +626,17 @@ fn start_shards(
     )?)
 }
 
-/// How many shards to start: as many as the data directory was created with, or `wanted` for a new
-/// one. A partition belongs to a shard by its hash and the count, and its Raft state lies with the
-/// shard: under another count, a group would not find its term and vote and could vote twice.
+/// The number of shards to start: as many as the data directory was created with, or `wanted` for a
+/// new directory. A partition's shard depends on its hash and on this count, and the shard stores
+/// its Raft state. With another count, a Raft group would lose its term and vote, and could vote
+/// twice.
 fn shards_count(
     disk: &dyn Disk,
     directory: &std::path::Path,
     wanted: usize,
 ) -> Result<usize, StorageError> {
-    // One after another, since the directories of shards are made in order, and a first start that
-    // was cut short has led no partition yet.
+    // Count up to the first missing shard directory. They are created in order, and an interrupted
+    // first start has not led any partition yet.
     let mut existing = 0;
     while hard_state::has_existed(disk, &shard_directory(directory, existing))? {
         existing += 1;
@@ -648,7 +652,7 @@ fn shards_count(
     Ok(existing)
 }
 
-/// Opens all listeners. Also returns the address that clients of each listener are told.
+/// Opens all listeners. Also returns the advertised address of each.
 fn listen(config: &BrokerConfig) -> Result<(Vec<Listening>, Vec<Endpoint>), ServeError> {
     let mut listening = Vec::new();
     let mut endpoints = Vec::new();

@@ -1,7 +1,8 @@
-//! Asks the running brokers for their release and level, before this one touches its directory.
+//! Queries the running brokers for their release and feature level, before this broker modifies its
+//! data directory.
 //!
-//! Opening the logs replays journals, so a broker that cannot take part has to know that before.
-//! It asks as a [`JoiningPeer`], with an ApiVersions request. Peers that do not answer now are
+//! Opening the logs replays journals, so a broker that cannot join the cluster must detect that
+//! first. It sends an ApiVersions request as a [`JoiningPeer`]. Peers that do not respond are
 //! checked when they connect; see [`streamgauge_cluster::cluster::earlier_peers`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,21 +32,23 @@ use super::ServeError;
 /// The first version of ApiVersions with features.
 const API_VERSIONS: i16 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How long to wait for a peer of an earlier release that starts. It may be waiting for this one.
+/// How long to wait for a starting peer of an earlier release, which may be waiting for this
+/// broker.
 const STARTING_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What a peer's response says about the upgrade.
+/// A peer's readiness for the upgrade, according to its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It is down, belongs to another cluster, or runs this release and has no level to report.
+    /// The peer is down, belongs to another cluster, or runs this release and has no level to
+    /// report.
     Silent,
-    /// It runs an earlier release, and does not serve requests yet.
+    /// The peer runs an earlier release, and does not serve requests yet.
     Starting,
-    /// It reports at least the level of the last release.
+    /// The peer reports at least the feature level of the previous release.
     Ready(Protocol),
-    /// It runs the last release, at this lower level.
+    /// The peer runs the previous release, but at this lower feature level.
     LowLevel(i16),
-    /// It runs a release before the last one.
+    /// The peer runs a release older than the previous one.
     OldRelease,
 }
 
@@ -62,7 +65,8 @@ pub(super) async fn check(
         }
         let mut standings = BTreeMap::new();
         while let Some((peer, standing)) = asking.next().await {
-            // The cluster has the level, so it is the older peers that are refused.
+            // The cluster has the required level, so this broker may start. It refuses any older
+            // peers.
             if matches!(standing, Standing::Ready(_)) {
                 return Ok(());
             }
@@ -79,12 +83,13 @@ pub(super) async fn check(
     }
 }
 
-/// Confirms the peers that run the last release at its level. A starting broker needs that while
-/// its own metadata is missing, or from before the level was raised.
+/// Polls the peers, and marks those as confirmed that run the previous release at that release's
+/// feature level. A starting broker needs this while its own metadata is missing, or dates from
+/// before the level was raised.
 pub(super) struct Confirmation<'a> {
     joining_peer: &'a JoiningPeer<'a>,
     earlier: &'a EarlierPeers,
-    /// The peers that have not reported the level yet.
+    /// The addresses of the peers that have not reported the required level yet.
     pending: BTreeMap<i32, String>,
     ready: BTreeSet<i32>,
 }
@@ -128,7 +133,8 @@ impl<'a> Confirmation<'a> {
         }
         for (peer, others) in join_all(asking).await.into_iter().flatten() {
             self.ready.insert(peer);
-            // The controller may be a broker that the settings do not name.
+            // Also query the peers that this one reports: the controller may not be in the
+            // settings.
             for (other, address) in others {
                 self.pending.entry(other).or_insert(address);
             }
@@ -159,7 +165,8 @@ pub(super) async fn standing_of(
     {
         return standing;
     }
-    // The peer serves requests. It has either just begun to, or cannot read this one.
+    // The peer serves requests, so it has either just started or cannot parse ApiVersions. Retry to
+    // find out which.
     match ask(Protocol::Earlier).await.0 {
         Standing::Starting => Standing::OldRelease,
         standing => standing,
@@ -207,7 +214,7 @@ fn api_versions() -> Bytes {
     ClusterRequest::Kafka(Caller::clone(&Caller::broker()), frame).encode()
 }
 
-/// The highest level that a peer knows, and the level of its cluster.
+/// Decodes the highest level that a peer supports, and the finalized level of its cluster.
 fn levels_in(answer: &Bytes) -> Option<(i16, i16)> {
     let frame = ClusterAnswer::decode(answer.clone())?.payload;
     let frame = frame.slice_ref(frame.get(4..)?);
@@ -219,7 +226,7 @@ fn levels_in(answer: &Bytes) -> Option<(i16, i16)> {
     Some((supported.max_version, finalized.max_version_level))
 }
 
-/// Sends a request that the controllers of all releases serve.
+/// Sends `TellCluster`, which the controllers of all releases serve, and returns the response.
 async fn tell_cluster(
     joining_peer: &JoiningPeer<'_>,
     peer: i32,

@@ -1,5 +1,5 @@
-//! Builds a batch of dead letters, with Kafka's headers. A copy has the key and the value of its
-//! record, but not the headers.
+//! Builds a batch of dead letters with Kafka's `__dlq.errors` headers. A dead letter that copies
+//! its record has that record's key and value, but not its headers.
 
 use std::sync::Arc;
 
@@ -10,30 +10,30 @@ use streamgauge_protocol::memory::{self, BUDGET, Reservation, Shortage, Wait};
 use crate::partition::DeadLetter;
 use crate::snapshot::Cause;
 
-/// Only a single dead letter may make a batch larger.
+/// The maximum size of a batch, unless it holds a single dead letter.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// The lengths and deltas of a record with six headers, each at its longest.
+/// The maximum size of the length and delta fields of a record with six headers.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
 pub struct Draft {
     pub group: Arc<str>,
     pub topic: Arc<str>,
     pub partition: i32,
-    /// In ascending order.
+    /// The dead letters to write, in ascending order of offset.
     pub letters: Vec<DeadLetter>,
     /// The `max.message.bytes` of the dead-letter topic.
     pub bytes_max: usize,
-    /// A compacted topic refuses records without a key.
+    /// Whether the dead-letter topic is compacted, and so rejects records without a key.
     pub needs_keys: bool,
     pub now_ms: i64,
 }
 
 pub struct Built {
-    /// It holds its working memory.
+    /// The encoded batch, which holds its working memory reservation until dropped.
     pub batch: Bytes,
-    /// How many of the first letters it has: at least one.
+    /// How many of the draft's letters, from the first on, are in the batch. At least one.
     pub letters: usize,
-    /// How many of these have the copy of their record.
+    /// How many of these letters include a copy of their record.
     pub copies: usize,
 }
 
@@ -46,7 +46,7 @@ struct Builder<'a> {
 }
 
 impl Draft {
-    /// `source` has the batches to copy from. After an error, try again later.
+    /// Builds the batch, copying records from the batches in `source`. After an error, retry later.
     pub fn build(&self, source: Vec<Bytes>) -> Result<Built, ReadError> {
         let mut builder = Builder {
             draft: self,
@@ -77,7 +77,7 @@ impl Builder<'_> {
         next.copied().filter(|it| it.offset < end && !self.is_full)
     }
 
-    /// Adds the letters below `end` without copies.
+    /// Adds the letters with offsets below `end`, without copies of their records.
     fn add_until(&mut self, end: i64) -> Result<(), Shortage> {
         while let Some(letter) = self.next_below(end) {
             self.add(letter, None)?;
@@ -85,7 +85,8 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// An unreadable batch is a likely reason for a dead letter, which then has no copy.
+    /// Adds the letters for the records in `batch`, with copies. An unreadable batch, which is a
+    /// likely cause of dead letters, is no error: its letters get no copy.
     fn add_from(&mut self, batch: &Bytes) -> Result<(), Shortage> {
         let pieces = match Pieces::open(batch, Wait::Never) {
             Ok(pieces) => pieces,
@@ -133,7 +134,7 @@ impl Builder<'_> {
             self.is_full = true;
             return Ok(());
         }
-        // The batch that is read may need the rest of the budget.
+        // Omit a copy that is too large. The source batch may need the rest of the memory budget.
         if record.is_some() && bytes > draft.bytes_max.min(BUDGET.limit() / 8) {
             return self.add(letter, None);
         }

@@ -1,9 +1,10 @@
 //! Writes the dead letters of a share-partition (KIP-1191).
 //!
-//! A record is finished only after its dead letter is committed, so a new leader writes that again
-//! if need be. Failures are retried without end, and the record holds back the window meanwhile.
-//! Only if the configuration rules the dead letter out is the record archived without it, as in
-//! Kafka; that is logged as an error and counted. Both raise the alert `DeadLettersFailing`.
+//! A record is finished only after its dead letter is committed, so a new leader rewrites the
+//! letter if necessary. Failed writes are retried indefinitely, and the record holds back the
+//! in-flight window meanwhile. As in Kafka, a record is archived without its dead letter only if
+//! the configuration makes the write impossible; that is logged as an error and counted. Both cases
+//! raise the alert `DeadLettersFailing`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,9 +49,9 @@ pub trait DeadLetterProducer: Send + Sync {
 /// Why dead letters were not written.
 #[derive(Debug)]
 pub enum Unwritten {
-    /// They may have been written all the same.
+    /// A transient error. The letters may have been written nevertheless.
     Retriable(String),
-    /// Only another configuration would help.
+    /// A permanent error, which only a configuration change can fix.
     Refused(String),
 }
 
@@ -58,7 +59,7 @@ fn retriable(error: impl ToString) -> Unwritten {
     Unwritten::Retriable(error.to_string())
 }
 
-/// Returns when the share-partition is unloaded.
+/// Writes dead letters as they become due, until the share-partition is unloaded.
 pub async fn run(leader: &Leader, slot: &Slot) {
     let mut logged_ms = 0;
     let mut failing_since_ms = None;
@@ -104,7 +105,7 @@ pub async fn run(leader: &Leader, slot: &Slot) {
     }
 }
 
-/// Raises the built-in alert.
+/// Records the failure, which raises the alert `DeadLettersFailing`.
 fn report(leader: &Leader, slot: &Slot, outcome: &str, reason: &str) {
     let (group, topic) = (&*slot.key.group, &*slot.topic);
     let config = leader.config_of(&slot.key.group);
@@ -129,14 +130,15 @@ fn log(slot: &Slot, letters: &[DeadLetter], unwritten: &Unwritten) {
     }
 }
 
-/// Cuts `letters` down to those that the outcome is about: at least one, and at most one batch.
+/// Writes the first of `letters` as one batch. Truncates `letters` to those that the result applies
+/// to: at least one, and at most one batch.
 async fn write(
     leader: &Leader,
     slot: &Slot,
     letters: &mut Vec<DeadLetter>,
 ) -> Result<(), Unwritten> {
     let config = leader.config_of(&slot.key.group);
-    // The group may have given up its dead-letter topic since.
+    // The group's dead-letter topic may have been unset in the meantime.
     let Some(name) = &config.dead_letter_topic else {
         return Ok(());
     };
@@ -184,7 +186,7 @@ async fn open_topic(leader: &Leader, name: &str) -> Result<Arc<TopicHandle>, Unw
     };
     let (mut policy, mut is_enabled) = look();
     if is_enabled != Some(true) || !name.starts_with(&policy.topic_prefix) {
-        // Nothing is dropped because this broker's metadata lags.
+        // Catch up first, so that stale metadata does not cause dead letters to be dropped.
         node.catch_up().await.map_err(retriable)?;
         (policy, is_enabled) = look();
     }
@@ -222,12 +224,13 @@ async fn create_topic(leader: &Leader, name: &str) -> Result<(), Unwritten> {
     let reason = format!("the topic {name} was not created: {refusal}");
     Err(match refusal.code {
         ErrorCode::InvalidTopicException => Unwritten::Refused(reason),
-        // If it exists by now, the next attempt checks its settings.
+        // If the topic exists by then, the next attempt checks its settings.
         _ => Unwritten::Retriable(reason),
     })
 }
 
-/// Reads the batches of the first letters, and removes the letters after them.
+/// Reads up to a chunk of batches from the first letter's offset on, and drops the letters beyond
+/// it.
 async fn read_source(slot: &Slot, letters: &mut Vec<DeadLetter>) -> Result<Vec<Bytes>, Unwritten> {
     let offset = letters.first().map_or(0, |letter| letter.offset);
     let wanted = Wanted {

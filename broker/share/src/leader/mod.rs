@@ -30,7 +30,7 @@ pub use dead_letters::{DeadLetterProducer, Unwritten};
 
 /// The most share-partitions that are loaded on a broker.
 const SLOTS_MAX: usize = 50_000;
-/// The most that all cached chunks take. Beyond it, each fetch reads the log.
+/// The maximum total size of cached chunks. When the cache is full, each fetch reads the log.
 const CACHE_BYTES: usize = 64 << 20;
 
 pub struct Leader {
@@ -67,7 +67,8 @@ impl Leader {
             sessions: Mutex::new(Sessions::new(config.sessions_max, config.group_size_max)),
             config,
             cache_bytes: Arc::new(Semaphore::new(CACHE_BYTES)),
-            // A sole replica that cannot write keeps its leader epoch through a restart.
+            // Start from the clock, so that load numbers also grow across a restart: a sole replica
+            // that cannot write keeps its leader epoch.
             last_number: AtomicI64::new(clock::now_ms().saturating_mul(1_000)),
         }
     }
@@ -76,7 +77,7 @@ impl Leader {
         (self.node.controller).read(|image| self.config.of_group(image, group))
     }
 
-    /// Greater at each call. It names connections and loads.
+    /// Returns a strictly increasing number, used to identify connections and loads.
     pub fn next_number(&self) -> i64 {
         self.last_number.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -93,7 +94,8 @@ impl Leader {
         self.slots().get(group, partition).cloned()
     }
 
-    /// Starts to load the share-partition, unless that has been done in this leader epoch.
+    /// Returns the share-partition's slot. Starts to load it unless it is loaded in this leader
+    /// epoch.
     pub fn find_or_load(
         self: &Arc<Self>,
         group: &Arc<str>,
@@ -111,8 +113,8 @@ impl Leader {
         };
         let mut slots = self.slots.write().unwrap_or_else(PoisonError::into_inner);
         let view = partition.view();
-        // A load in another leader's epoch could fence that leader. The view's fields change one
-        // after another, so the epoch is read on both sides.
+        // A load in another leader's epoch could fence that leader. The view's fields are not
+        // updated atomically, so read the epoch before and after checking the leader.
         let epoch = view.leader_epoch();
         let leads = view.leader() == self.node.id() && view.is_serving();
         if !leads || view.leader_epoch() != epoch || *self.node.stopping.borrow() {
@@ -138,7 +140,7 @@ impl Leader {
         if of_group.insert(key, Arc::clone(&slot)).is_none() {
             slots.count += 1;
         }
-        // Under the lock, so that the slot that stays has the greatest number.
+        // Take the load number under the lock, so that the newest slot has the greatest number.
         let load = self.next_number();
         drop(slots);
         task::spawn(Arc::clone(self), Arc::clone(&slot), load);
@@ -152,7 +154,8 @@ impl Leader {
         }
     }
 
-    /// Releases the locks of a closed session, also in partitions that it has forgotten.
+    /// Releases a closed session's locks in all of the group's partitions, even those it has
+    /// forgotten.
     pub fn release(&self, member: &Member) {
         let rules = Rules::of(&self.config_of(&member.group));
         let slots = self.slots();
@@ -171,7 +174,7 @@ impl Leader {
         }
     }
 
-    /// Does nothing if another slot has taken its place.
+    /// Removes the slot, unless another slot has replaced it.
     fn remove(&self, slot: &Arc<Slot>) {
         let ShareKey { group, partition } = &slot.key;
         let mut slots = self.slots.write().unwrap_or_else(PoisonError::into_inner);

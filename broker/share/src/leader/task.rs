@@ -17,19 +17,20 @@ use crate::slot::{LEASE, Slot};
 use crate::snapshot::{NO_START_OFFSET, Snapshot};
 use crate::store::messages::{Fence, Operation, Reply, Request};
 
-/// How often a share-partition drops its cached chunks, and checks that it is still wanted.
+/// How often a share-partition drops its cached chunks, and checks whether it is idle.
 const TICK: Duration = Duration::from_secs(5);
 const TICK_MS: i64 = TICK.as_millis() as i64;
 /// A share-partition without locks is unloaded after so long without a fetch.
 const IDLE_MS_MAX: i64 = 60_000;
-/// A load that has failed is not repeated sooner.
+/// The minimum delay before a failed load is retried.
 const RELOAD_BACKOFF: Duration = Duration::from_millis(500);
 
 struct Task {
     leader: Arc<Leader>,
     slot: Arc<Slot>,
     writer: Fence,
-    /// The log's end at the first fetch. `latest` must not skip what comes during the load.
+    /// The high watermark at the first fetch, so that `latest` skips no records appended during the
+    /// load.
     latest_offset: i64,
 }
 
@@ -57,7 +58,7 @@ pub fn spawn(leader: Arc<Leader>, slot: Arc<Slot>, load: i64) {
     });
 }
 
-/// Also after a panic.
+/// Unloads and removes the slot when the task ends, even after a panic.
 impl Drop for Task {
     fn drop(&mut self) {
         self.slot.unload();
@@ -77,7 +78,7 @@ impl Task {
         }
     }
 
-    /// Returns the state epoch. After a failure, the slot has the error for fetches.
+    /// Loads the state and returns its epoch. On failure, stores the error in the slot for fetches.
     async fn load(&self) -> Option<i64> {
         let (slot, sent) = (&self.slot, Instant::now());
         let mut state = match self.ask(Operation::Load(self.writer)).await {
@@ -95,7 +96,8 @@ impl Task {
         };
         let config = self.leader.config_of(&slot.key.group);
         if state.snapshot.start_offset == NO_START_OFFSET {
-            // Committed before the first delivery, or `latest` would move with the next leader.
+            // Commit the start offset before the first delivery, or the next leader would resolve
+            // `latest` anew.
             state.snapshot = Snapshot::at(self.first_offset(config.auto_offset_reset).await?);
             state.version += 1;
             let snapshot = state.snapshot.clone();
@@ -140,15 +142,16 @@ impl Task {
         }
     }
 
-    /// Keeps one write in flight. All changes that are made meanwhile share the next one. Returns
-    /// when the state belongs to another load, or has been reset or deleted.
+    /// Writes state changes, one write at a time; changes made meanwhile share the next write.
+    /// Returns when another load has fenced this one, or the state has been reset or deleted.
     async fn write_changes(&self, state_epoch: i64) -> Option<()> {
         let slot = &self.slot;
         let changes = |state: &SharePartition| {
             (!state.is_committed()).then(|| (state.version(), state.snapshot()))
         };
         if slot.leader_epoch > 0 {
-            // An earlier leader may deliver until its lease ends. The margin is for clock drift.
+            // Wait until the previous leader's lease has ended, since it may still be delivering.
+            // The margin is for clock drift.
             sleep(LEASE + LEASE / 5).await;
         }
         loop {
@@ -160,14 +163,15 @@ impl Task {
             } else if timeout(TICK, slot.changed.notified()).await.is_err()
                 && slot.idle_ms(clock::steady_ms()) <= TICK_MS
             {
-                // Word of a reset can get lost, and a group at the log's end would never write.
+                // Check for a reset with a no-op write. The notification of a reset can be lost,
+                // and a group at the log's end would otherwise never write.
                 let nothing = Snapshot::at(NO_START_OFFSET);
                 self.write(state_epoch, 0, nothing).await?;
             }
         }
     }
 
-    /// `None` if this load may write no more.
+    /// Writes the snapshot to the share coordinator. `None` if this load may no longer write.
     async fn write(&self, state_epoch: i64, version: i64, snapshot: Snapshot) -> Option<()> {
         let write = Operation::Write {
             state_epoch,
@@ -178,7 +182,7 @@ impl Task {
         matches!(self.ask(write).await, Reply::Done(_)).then_some(())
     }
 
-    /// Repeats the request for as long as it takes.
+    /// Sends the operation to the share coordinator, and retries until it gets a reply.
     async fn ask(&self, operation: Operation) -> Reply {
         let (store, key) = (&self.leader.store, self.slot.key.clone());
         let request = Request { key, operation };
@@ -210,7 +214,8 @@ impl Task {
         }
     }
 
-    /// Expires locks. Returns when this broker has lost the partition.
+    /// Expires locks and unloads an idle slot. Returns when this broker no longer leads the
+    /// partition.
     async fn keep_time(&self) {
         let slot = &self.slot;
         let mut tick_ms = clock::steady_ms() + TICK_MS;

@@ -1,4 +1,4 @@
-//! Acknowledgements. Those of one request for one partition are applied all or none.
+//! Acknowledgements. A request's acknowledgements for one partition are applied atomically.
 
 use std::ops::Range;
 
@@ -8,10 +8,11 @@ use streamgauge_protocol::error::ErrorCode;
 use super::{SharePartition, State};
 use crate::snapshot::Cause;
 
-/// The most acknowledgement types of a request for one partition: ten times the largest window.
+/// The most acknowledgement types per partition in a request: ten times the largest in-flight
+/// window.
 const TYPES_MAX: usize = 100_000;
 
-/// In the order of their numbers on the wire.
+/// The acknowledgement types, in the order of their wire values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AckType {
     /// There is no record at the offset.
@@ -48,8 +49,9 @@ impl AckType {
     }
 }
 
-/// Validates the batches of a request: the first and the last offset, and one type for all offsets
-/// or for each. `renews` is the request's flag for renewals (KIP-1222).
+/// Validates and parses a request's acknowledgement batches. Each has a first and a last offset,
+/// and either one type for all offsets or one for each. `renews` is the request's `IsRenewAck`
+/// (KIP-1222).
 pub fn parse_acknowledgements<'a>(
     batches: impl Iterator<Item = (i64, i64, &'a [i8])>,
     renews: bool,
@@ -92,8 +94,9 @@ pub fn parse_acknowledgements<'a>(
 }
 
 impl SharePartition {
-    /// Returns the version that must be committed before the member gets its answer. As in Kafka,
-    /// offsets before the start offset succeed, whoever has finished them.
+    /// Applies the acknowledgements, and returns the state version that must be committed before
+    /// the response. As in Kafka, offsets below the start offset succeed, whoever has finished
+    /// them.
     pub fn acknowledge(
         &mut self,
         member: &str,
@@ -133,7 +136,8 @@ impl SharePartition {
             }
         }
         self.tidy();
-        // The start offset that makes a repeated request succeed may not be committed yet.
+        // Wait for the current version even if nothing changed: a retried request may succeed
+        // because of a start offset that is not committed yet.
         let only_renews = acknowledgements.iter().all(|it| it.kind == AckType::Renew);
         Ok(match only_renews {
             true => self.committed_version,

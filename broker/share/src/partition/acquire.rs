@@ -11,11 +11,12 @@ pub struct Claim {
     member: Arc<str>,
     session: i64,
     records_left: i64,
-    /// Otherwise a batch is taken to its end (KIP-1206).
+    /// Whether the record limit applies within a batch. If not, a batch is acquired to its end
+    /// (KIP-1206).
     is_strict: bool,
     bytes_left: usize,
     is_empty: bool,
-    /// The delivery count of the records so far, if it is near the limit.
+    /// The delivery count of the records acquired so far, if it is near the delivery limit.
     throttled: Option<i16>,
 }
 
@@ -29,7 +30,7 @@ pub struct Extent {
 /// Offsets of one batch that a member now holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acquired {
-    /// The index of the batch.
+    /// The batch's index in the `batches` passed to `acquire`.
     pub batch: usize,
     pub offsets: Range<i64>,
     pub deliveries: i16,
@@ -41,9 +42,9 @@ impl SharePartition {
         self.next_available(from).map(|(offsets, _)| offsets.start)
     }
 
-    /// Acquires records among the offsets in `read`, in ascending order. `batches` are all that
-    /// have records to deliver there. The offsets between them are finished: markers, aborted
-    /// records, empty batches and the gaps of compaction.
+    /// Acquires records among the offsets in `read`, in ascending order. `batches` must list all
+    /// batches with deliverable records in that range. The offsets between them are marked as
+    /// finished: transaction markers, aborted records, empty batches and compaction gaps.
     pub fn acquire(
         &mut self,
         claim: &mut Claim,
@@ -92,7 +93,8 @@ impl SharePartition {
         acquired
     }
 
-    /// The first available offsets from `from` on in the window, and their delivery count.
+    /// The first range of available offsets at or after `from` in the in-flight window, and its
+    /// delivery count.
     fn next_available(&self, from: i64) -> Option<(Range<i64>, i16)> {
         let window_end = (self.committed_start_offset).saturating_add(self.rules.locks_max);
         let mut spans = self.spans_from(from).iter();
@@ -106,7 +108,7 @@ impl SharePartition {
 }
 
 impl Claim {
-    /// The first batch may exceed `bytes_max`.
+    /// Creates the limits of a fetch. The first batch may exceed `bytes_max`.
     pub fn new(
         member: Arc<str>,
         session: i64,
@@ -134,8 +136,8 @@ impl Claim {
         self.records_left <= 0 || self.bytes_left == 0
     }
 
-    /// Returns how many of the offered offsets are taken. `batch_bytes` is the size of their batch,
-    /// unless that has been counted.
+    /// Takes as many of the `offered` offsets as the limits allow, and returns their number.
+    /// `batch_bytes` is the size of their batch, or `None` if it has already been counted.
     fn take(
         &mut self,
         offered: i64,
@@ -165,9 +167,9 @@ impl Claim {
 }
 
 impl Rules {
-    /// How many records with so many earlier deliveries may go out together; `None` if they are not
-    /// near the limit. One bad record must not use up the deliveries of its neighbours. So from
-    /// half the limit on each delivery halves the number, and a last delivery has one record.
+    /// How many records with this delivery count one fetch may acquire; `None` if the count is not
+    /// near the limit. One bad record must not use up its neighbours' delivery attempts. So from
+    /// half the limit on, each attempt halves the number, and the last attempt has a single record.
     fn allowance(&self, deliveries: i16, records_max: i64) -> Option<i64> {
         let threshold = ((self.delivery_limit + 1) / 2).max(2);
         if deliveries < threshold {

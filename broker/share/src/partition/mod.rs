@@ -8,7 +8,7 @@
 //!
 //! A change takes effect at once and is never rolled back. If it must be durable, it raises the
 //! version; the caller writes snapshots until that version is committed, or drops this state. So a
-//! write whose outcome is unknown is simply repeated, and no timer can race with it.
+//! write whose outcome is unknown is simply retried, and no timer can race with it.
 
 mod acknowledge;
 mod acquire;
@@ -28,7 +28,7 @@ use crate::snapshot::{Cause, Run, RunState, Snapshot};
 pub use acknowledge::{AckType, parse_acknowledgements};
 pub use acquire::{Acquired, Claim, Extent};
 
-/// The settings of a group that decide about its records.
+/// The group settings that govern the delivery of records.
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
     pub lock_duration_ms: i64,
@@ -43,14 +43,14 @@ pub struct Rules {
 #[derive(Debug)]
 pub struct SharePartition {
     pub rules: Rules,
-    /// The caller takes them.
+    /// Counts for the metrics, which the caller takes and resets.
     pub counts: Counts,
     start_offset: i64,
-    /// They follow each other from the start offset. Later offsets have not been delivered.
+    /// Contiguous offset ranges from the start offset on. Later offsets have not been delivered.
     spans: Vec<Span>,
     version: i64,
     committed_version: i64,
-    /// The window begins here, so a failover repeats at most one window of records.
+    /// The in-flight window begins here, so a failover redelivers at most one window of records.
     committed_start_offset: i64,
 }
 
@@ -58,16 +58,16 @@ pub struct SharePartition {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub acquired: u64,
-    /// By [`AckType`].
+    /// Acknowledged offsets, indexed by [`AckType`].
     pub acknowledged: [u64; AckType::ALL.len()],
     pub expired: u64,
-    /// Released at the delivery limit.
+    /// Offsets that were released after reaching the delivery limit.
     pub exhausted: u64,
-    /// Deleted from the log before they were finished.
+    /// Offsets that were deleted from the log before they were finished.
     pub deleted: u64,
 }
 
-/// A record that waits for its dead letter.
+/// A record whose dead letter has yet to be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeadLetter {
     pub offset: i64,
@@ -80,7 +80,7 @@ pub struct DeadLetter {
 struct Span {
     first: i64,
     end: i64,
-    /// Includes the delivery under way. 0 once finished.
+    /// The delivery count, including a delivery in progress. 0 once finished.
     deliveries: i16,
     state: State,
 }
@@ -94,7 +94,7 @@ enum State {
         session: i64,
         deadline_ms: i64,
     },
-    /// Since that version.
+    /// The dead letter has yet to be written. `version` is the state version that made this change.
     Archiving {
         cause: Cause,
         version: i64,
@@ -116,7 +116,7 @@ impl Rules {
 }
 
 impl SharePartition {
-    /// The snapshot is committed as `version`.
+    /// Restores the state from a snapshot that is committed as `version`.
     pub fn new(snapshot: &Snapshot, version: i64, rules: Rules) -> Self {
         let mut end = snapshot.start_offset;
         let spans = snapshot.runs.iter().map(|run| {
@@ -155,18 +155,20 @@ impl SharePartition {
         self.committed_version == self.version
     }
 
-    /// Asks for a write although nothing has changed, unless one is due anyway.
+    /// Forces a write by raising the version, unless a write is already due.
     pub fn demand_write(&mut self) {
         self.version += i64::from(self.is_committed());
     }
 
-    /// Whether nothing is lost if this is dropped.
+    /// Whether the state can be dropped without loss: it is committed, with no locks or pending
+    /// dead letters.
     pub fn is_at_rest(&self) -> bool {
         let rests = |span: &Span| matches!(span.state, State::Available | State::Finished);
         self.is_committed() && self.spans.iter().all(rests)
     }
 
-    /// The current version. An acquired record appears as it was before it was acquired.
+    /// A snapshot of the current version. An acquired record appears as it was before it was
+    /// acquired.
     pub fn snapshot(&self) -> Snapshot {
         let mut runs: Vec<Run> = Vec::new();
         for span in &self.spans {
@@ -193,12 +195,12 @@ impl SharePartition {
         Snapshot { start_offset, runs }
     }
 
-    /// The snapshot of `version`, which had that start offset, is committed.
+    /// Records that the snapshot with this version and start offset has been committed.
     pub fn committed(&mut self, version: i64, start_offset: i64) {
         (self.committed_version, self.committed_start_offset) = (version, start_offset);
     }
 
-    /// When [`Self::expire`] is next needed.
+    /// The earliest lock deadline, at which [`Self::expire`] must be called.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         let deadlines = self.spans.iter().filter_map(|span| match span.state {
             State::Acquired { deadline_ms, .. } => Some(deadline_ms),
@@ -207,20 +209,20 @@ impl SharePartition {
         deadlines.min()
     }
 
-    /// Releases the records whose locks have run out.
+    /// Releases the records whose locks have expired.
     pub fn expire(&mut self, now_ms: i64) {
         let expired = self.release_where(|_, _, deadline_ms| deadline_ms <= now_ms);
         self.counts.expired += expired;
     }
 
-    /// Releases what a member holds through a closed session and those before it. It may have
-    /// opened another since. As in Kafka, these deliveries count.
+    /// Releases the member's locks from `closed_session` and earlier sessions, but not from one
+    /// that it has opened since. As in Kafka, these deliveries still count towards the limit.
     pub fn release_all_of(&mut self, holder: &str, closed_session: i64) {
         self.release_where(|member, session, _| member == holder && session <= closed_session);
     }
 
-    /// Finishes the available offsets below the log's start. The holder of a record there may still
-    /// acknowledge it, so that a rejected one gets its dead letter.
+    /// Finishes the available offsets below the log start offset. Acquired ones can still be
+    /// acknowledged, so that a rejected record gets its dead letter.
     pub fn skip_deleted(&mut self, log_start_offset: i64) {
         if log_start_offset > self.start_offset {
             let deleted = self.finish_available(self.start_offset..log_start_offset);
@@ -229,8 +231,8 @@ impl SharePartition {
         }
     }
 
-    /// The dead letters to write, in ascending order. Only committed ones are among them: any other
-    /// record could come again after a failover, and be accepted.
+    /// The dead letters to write, in ascending order. A record is included only once its archiving
+    /// state is committed; until then it could be redelivered after a failover, and accepted.
     pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
         let due = self.spans.iter().filter_map(|span| match span.state {
             State::Archiving { cause, version } if version <= self.committed_version => {
@@ -257,7 +259,8 @@ impl SharePartition {
         self.tidy();
     }
 
-    /// Returns the number of offsets released. `is_released` gets the fields of a lock.
+    /// Releases the locks for which `is_released(member, session, deadline_ms)` is true. Returns
+    /// the number of offsets released.
     fn release_where(&mut self, is_released: impl Fn(&str, i64, i64) -> bool) -> u64 {
         let mut released = 0;
         for span in &mut self.spans {
@@ -279,7 +282,8 @@ impl SharePartition {
         released
     }
 
-    /// Returns the number of offsets finished. The caller tidies up.
+    /// Finishes the available offsets in the range and returns their number. The caller must call
+    /// `tidy`.
     fn finish_available(&mut self, offsets: Range<i64>) -> u64 {
         let mut finished = 0;
         for span in self.spans_mut(offsets) {
@@ -302,7 +306,8 @@ impl SharePartition {
         &self.spans[self.spans.partition_point(|span| span.end <= offset)..]
     }
 
-    /// Spans with exactly these offsets, from the start offset on. The caller tidies up.
+    /// Splits and adds spans to cover exactly `offsets`, from the start offset on, and returns
+    /// them. The caller must call `tidy`.
     fn spans_mut(&mut self, offsets: Range<i64>) -> &mut [Span] {
         let (first, end) = (offsets.start.max(self.start_offset), offsets.end);
         if first >= end {
@@ -322,7 +327,8 @@ impl SharePartition {
         &mut self.spans[from..to]
     }
 
-    /// Returns the number of spans before `offset`.
+    /// Splits the span that contains `offset` there, and returns the number of spans before
+    /// `offset`.
     fn split_at(&mut self, offset: i64) -> usize {
         let at = self.spans.partition_point(|span| span.end <= offset);
         let Some(span) = self.spans.get_mut(at).filter(|span| span.first < offset) else {
@@ -334,7 +340,8 @@ impl SharePartition {
         at + 1
     }
 
-    /// Joins equal neighbours, and moves the start offset past what is finished.
+    /// Merges adjacent spans with the same state, and advances the start offset past finished
+    /// offsets.
     fn tidy(&mut self) {
         self.spans.dedup_by(|next, kept| {
             let is_equal = next.deliveries == kept.deliveries && next.state == kept.state;
@@ -358,7 +365,8 @@ impl Span {
         (self.state, self.deliveries) = (State::Finished, 0);
     }
 
-    /// Returns the number of offsets that have reached the delivery limit.
+    /// Releases the span, or archives it at the delivery limit. Returns the number of offsets at
+    /// the limit.
     fn release(&mut self, rules: &Rules, version: i64) -> u64 {
         if self.deliveries < rules.delivery_limit {
             self.state = State::Available;

@@ -31,7 +31,8 @@ enum Change {
 
 impl ShareCoordinator {
     fn decide(&self, key: &ShareKey, operation: Operation, now_ms: i64) -> (Change, Reply) {
-        // Compaction forgets the epochs of deleted states. The time keeps them from coming again.
+        // Base the epoch on the clock, so that it is not reused: compaction drops the epochs of
+        // deleted states.
         let next_epoch = now_ms.max(self.highest_state_epoch + 1);
         let create = |metadata_offset, start_offset| {
             let state = State {
@@ -60,7 +61,8 @@ impl ShareCoordinator {
                 },
                 _,
             ) => create(metadata_offset, start_offset),
-            // These two write even if nothing changes: a deposed coordinator must not confirm them.
+            // `Delete` and `Initialize` write even if nothing changes, so that a deposed
+            // coordinator cannot confirm them.
             (Operation::Delete { .. }, _) => (Change::Remove, Reply::Done(next_epoch)),
             (Operation::Initialize { .. }, Some(state)) => {
                 (Change::Put(state.clone()), Reply::Done(state.state_epoch))
@@ -138,7 +140,8 @@ impl Machine for ShareCoordinator {
     type Request = Request;
     type Reply = Reply;
     type Record = Record;
-    /// A share-partition with dead letters to write. A new leader would not load it before a fetch.
+    /// A share-partition with pending dead letters, which its leader is asked to load. A new leader
+    /// would otherwise load it only for a fetch.
     type Effect = ShareKey;
 
     fn new(topics: Self::Settings, now_ms: i64) -> Self {
@@ -173,7 +176,8 @@ impl Machine for ShareCoordinator {
             return Decision::default();
         }
         self.cleanup_at_ms = now_ms + CLEANUP_INTERVAL_MS;
-        // An image that lags lacks new topics too.
+        // A lagging image also lacks new topics, so a topic counts as deleted only once the image
+        // has reached the state's `metadata_offset`.
         let known_to = self.topics.version();
         let deleted = self.states.iter().filter(|(key, state)| {
             state.metadata_offset <= known_to

@@ -1,4 +1,4 @@
-//! The records of `__share_group_state`, and what brokers ask each other about share-partitions.
+//! The records of `__share_group_state`, and the requests between brokers about share-partitions.
 //!
 //! ```text
 //! record key     type i16 = 1000 │ key
@@ -9,8 +9,8 @@
 //! reply          kind i16 │ the fields of the reply
 //! ```
 //!
-//! [`crate::snapshot`] has the key and the snapshot. These are not Kafka's formats, and the record
-//! type is none of Kafka's, so that its formatter does not misread them.
+//! [`crate::snapshot`] defines the key and the snapshot. These are not Kafka's formats, and the
+//! record type is one that Kafka does not use, so that Kafka's formatter does not misread them.
 
 use bytes::Bytes;
 use streamgauge_coordinators::coordinator::machine::{LogRecord, RecordError};
@@ -21,7 +21,7 @@ use crate::snapshot::{ShareKey, Snapshot};
 const RECORD_TYPE: i16 = 1000;
 const RECORD_VERSION: i16 = 0;
 
-/// One load of a share-partition by its leader. A greater one fences all others.
+/// A fencing token for one load of a share-partition by its leader. It fences all lower tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fence {
     pub leader_epoch: i32,
@@ -29,21 +29,22 @@ pub struct Fence {
     pub load: i64,
 }
 
-/// What the coordinator keeps of a share-partition.
+/// The coordinator's stored state of a share-partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {
     /// Changes when the state is created or reset.
     pub state_epoch: i64,
-    /// An image of the metadata up to here has the topic, unless that has been deleted.
+    /// A metadata offset after the topic's creation. If an image this recent lacks the topic, it
+    /// was deleted.
     pub metadata_offset: i64,
-    /// The load that may write.
+    /// The token of the only load that may write.
     pub writer: Fence,
-    /// Orders the writes of that load.
+    /// Orders the writes of `writer`.
     pub version: i64,
     pub snapshot: Snapshot,
 }
 
-/// `None` deletes the state.
+/// A record of `__share_group_state`. A state of `None` is a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record(pub ShareKey, pub Option<State>);
 
@@ -53,7 +54,7 @@ pub struct Request {
     pub operation: Operation,
 }
 
-/// Each may be repeated, and may arrive after later ones.
+/// An operation on a share-partition's state. Each may be duplicated or arrive out of order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     Read,
@@ -61,7 +62,7 @@ pub enum Operation {
     Initialize {
         metadata_offset: i64,
     },
-    /// Creates the state, or replaces that of `state_epoch`.
+    /// Creates the state, or replaces it if its epoch is `state_epoch`.
     Reset {
         state_epoch: i64,
         metadata_offset: i64,
@@ -72,30 +73,31 @@ pub enum Operation {
     },
     /// Reads the state, and makes the caller its only writer.
     Load(Fence),
-    /// A version that is not newer only verifies that the caller may still write.
+    /// Stores the snapshot if `version` is newer. Otherwise only verifies that the caller may still
+    /// write.
     Write {
         state_epoch: i64,
         writer: Fence,
         version: i64,
         snapshot: Snapshot,
     },
-    /// For the partition's leader: unload what is older than this state epoch.
+    /// Asks the partition's leader to unload its state if that is older than `state_epoch`.
     Invalidate {
         state_epoch: i64,
     },
-    /// For the partition's leader: load the state, which has dead letters to write. Earlier
+    /// Asks the partition's leader to load the state, which has pending dead letters. Earlier
     /// releases ignore this.
     Resume,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// With the state epoch after the operation.
+    /// Success, with the state epoch after the operation.
     Done(i64),
     State(State),
     /// The group has no state for the partition.
     Missing,
-    /// The state has another epoch or writer. With the state epoch.
+    /// The state has another epoch or writer. Holds the current state epoch.
     Fenced(i64),
 }
 

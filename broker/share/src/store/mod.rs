@@ -1,5 +1,5 @@
-//! The durable state of share-partitions. It runs the share coordinators of this broker, and sends
-//! each request to the coordinator of its share-partition, on whichever broker that is.
+//! The durable state of share-partitions. Runs this broker's share coordinators, and routes each
+//! request to the coordinator of its share-partition, on whichever broker that runs.
 
 mod machine;
 pub mod messages;
@@ -34,7 +34,7 @@ use messages::{Reply, Request};
 
 const APPEND_BYTES_MAX: usize = 512 << 10;
 const MAILBOX_REQUESTS_MAX: usize = 1_024;
-/// A quarter of the requests that can wait for another broker.
+/// The most concurrent share requests to one broker: a quarter of the limit for all requests to it.
 const REQUESTS_PER_BROKER_MAX: usize = 64;
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
@@ -43,7 +43,7 @@ pub struct Store {
     topics: Arc<dyn TopicLookup>,
     coordinators: Coordinators<ShareCoordinator>,
     taken: Taken,
-    /// Permits for requests, by broker.
+    /// A semaphore for each broker id, which limits the concurrent requests to that broker.
     links: Mutex<BTreeMap<i32, Arc<Semaphore>>>,
     creating: tokio::sync::Mutex<()>,
     /// How long a write may take to commit.
@@ -62,7 +62,8 @@ impl Store {
         Self {
             node,
             topics,
-            // Requests name their partition, so this count is not used.
+            // The partition count of 1 is unused, because each request is sent with its partition
+            // index.
             coordinators: Coordinators::new(settings, clock, 1),
             taken: Taken::default(),
             links: Mutex::default(),
@@ -71,13 +72,13 @@ impl Store {
         }
     }
 
-    /// `None` until a share group has had a partition.
+    /// The topic `__share_group_state`. `None` until a share group is first assigned a partition.
     pub fn topic(&self) -> Option<Arc<TopicHandle>> {
         let topic = self.node.topics.by_name(SHARE_STATE_TOPIC);
         topic.filter(|topic| topic.is_internal())
     }
 
-    /// Succeeds if the topic exists afterwards.
+    /// Creates `__share_group_state` unless it exists.
     pub async fn create_topic(&self) -> Result<(), Refusal> {
         let _creating = self.creating.lock().await;
         match self.node.topics.by_name(SHARE_STATE_TOPIC) {
@@ -104,7 +105,7 @@ impl Store {
     fn new_topic(&self) -> NewTopic {
         let config = self.node.config.share();
         let replicas = (self.node).replicas_at_most(config.state_topic_replication_factor);
-        // With fewer brokers than Kafka expects, the configured minimum could never be met.
+        // Cap `min.insync.replicas` at the replica count, or a small cluster could never meet it.
         let in_sync = config.state_topic_min_isr.min(i32::from(replicas));
         let configs = [
             ("cleanup.policy", "compact".to_owned()),
@@ -126,8 +127,8 @@ impl Store {
         }
     }
 
-    /// Starts and stops coordinators, as this broker gains and loses their partitions.
-    /// `resume` gets the share-partitions that have dead letters to write.
+    /// Starts and stops coordinators as this broker gains and loses the leadership of their
+    /// partitions. `resume` is called for each share-partition with pending dead letters.
     pub fn follow_leadership(&self, resume: impl Fn(ShareKey) + Clone + Send + Sync + 'static) {
         self.taken.follow(
             || self.topic().map_or_else(Vec::new, |topic| topic.handles()),
@@ -146,7 +147,8 @@ impl Store {
         self.taken.lay_down_all(resign);
     }
 
-    /// Repeats the request until its coordinator replies. The caller sets the time limit.
+    /// Sends the request to its coordinator, and retries until it replies. The caller must apply a
+    /// timeout.
     pub async fn ask(&self, request: &Request) -> Reply {
         let mut backoff = RETRY_BACKOFF;
         loop {
@@ -167,21 +169,24 @@ impl Store {
         }
     }
 
-    /// `None` unless the coordinator is on this broker, and has committed the request.
+    /// Passes the request to a local coordinator. `None` if it is not on this broker or the commit
+    /// fails.
     pub async fn ask_here(&self, request: Request) -> Option<Reply> {
         let topic = self.topic()?;
         let index = coordinator_of(&request, &topic);
         self.coordinators.ask(index, request).await.ok()
     }
 
-    /// After `None`, the request may have been carried out or not.
+    /// Sends the request to another broker once. After `None`, it is unknown whether it took
+    /// effect.
     pub async fn ask_broker(&self, broker: i32, request: &Request) -> Option<Reply> {
         let link = {
             let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
             let new = || Arc::new(Semaphore::new(REQUESTS_PER_BROKER_MAX));
             Arc::clone(links.entry(broker).or_insert_with(new))
         };
-        // The wait is bounded, since the coordinator may have left a broker that does not answer.
+        // Wait for a permit with a timeout: the coordinator may have moved off an unresponsive
+        // broker.
         let permit = tokio::time::timeout(self.write_timeout, link.acquire()).await;
         let _permit = permit.ok()?.ok()?;
         let request = ClusterRequest::Share(request.encode());
@@ -191,7 +196,7 @@ impl Store {
     }
 }
 
-/// The partition of the state topic, by Kafka's rule.
+/// The partition of the state topic that holds the request's key, chosen as in Kafka.
 fn coordinator_of(Request { key, .. }: &Request, topic: &TopicHandle) -> i32 {
     let topic_id = ids::to_base64(key.partition.topic_id);
     let name = format!("{}:{topic_id}:{}", key.group, key.partition.index);

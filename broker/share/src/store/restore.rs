@@ -7,8 +7,8 @@ use streamgauge_replica::shard::view::PartitionKey;
 use super::messages::{Fence, Record};
 
 /// The value to restore for a key of `__share_group_state`; `None` drops the key. `end_of` gives
-/// the restored end offset of a partition that exists. New records take the offsets from there on,
-/// so the state must say nothing about them.
+/// the restored end offset of a partition that exists. The state is truncated there, because new
+/// records reuse the later offsets.
 pub fn restored_state(
     key: &[u8],
     value: Bytes,
@@ -25,7 +25,8 @@ pub fn restored_state(
         left -= run.length;
         run.length > 0
     });
-    // The metadata log begins again, and so do the leader epochs of empty partitions.
+    // Clear these fields, because a restore restarts the metadata log and the leader epochs of
+    // empty partitions.
     (state.metadata_offset, state.writer, state.version) = (0, Fence::NONE, 0);
     Record(key, Some(state)).encode_value()
 }

@@ -1,4 +1,4 @@
-//! Takes the validated steps of an `apply`, up to the first that fails.
+//! Executes the validated steps of an `apply`, and stops at the first failure.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::cli::report::report;
 use crate::cli::{ask, life};
 
 pub(super) async fn run(client: &mut Client, steps: &[Step<'_>]) -> Result<(), CommandError> {
-    // From here on, what was described for the plan is out of date.
+    // Clear the topic descriptions cached for planning, since the steps make them stale.
     client.prefetch(&[]).await;
     let changes = Vec::from_iter(steps.iter().map_while(Step::change));
     let (mut created, mut batched_to, mut recomputed) = (BTreeSet::new(), 0, Vec::new());
@@ -63,7 +63,7 @@ fn subjects(steps: &[(usize, &Step<'_>)]) -> String {
     }
 }
 
-/// Returns the version that ran before, if a new one takes over.
+/// Executes one step. Returns the job's previous version if a new one takes over.
 async fn take(
     client: &mut Client,
     step: &Step<'_>,
@@ -79,7 +79,7 @@ async fn take(
     match &step.action {
         _ if is_created => {}
         Action::Topic(change) | Action::Job { change, .. } => submit(client, change, false).await?,
-        // The warnings of the validation were about the jobs as they were then.
+        // Replace the warnings from validation, which predate the changes to the jobs.
         Action::Dashboard(dashboard, jobs) => {
             effects = post_dashboard(client, dashboard, jobs, false)
                 .await?

@@ -1,4 +1,4 @@
-//! The files that a directory stands for, and the warnings about those that it leaves out.
+//! Expands directory arguments into files, and warns about the files that are skipped.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -69,7 +69,7 @@ impl FolderArgs {
                 "{name} is not read; help: write its extension in lower case"
             ));
         }
-        // Tests and settings are YAML too.
+        // Do not warn about YAML files that declare nothing, such as tests and settings.
         let declares = |line: &str| line.starts_with("topic:") || line.starts_with("dashboard:");
         let read = Resources::read(&[file.to_owned()], Depth::Top);
         let may_declare = read.declared.validation_errors.is_empty()
@@ -78,7 +78,7 @@ impl FolderArgs {
     }
 }
 
-/// The warnings of a command that has no [`FolderArgs`].
+/// Warns about skipped SQL files, for a command that has no [`FolderArgs`].
 pub(super) fn warn_of_scripts(paths: &[PathBuf]) {
     let skipped = skipped_files(paths, Depth::Top).unwrap_or_default();
     for file in skipped.iter().filter(|it| is_script(it)) {

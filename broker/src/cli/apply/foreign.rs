@@ -1,4 +1,4 @@
-//! Searches a job's topic for records that are not known to be the job's.
+//! Searches a job's topic for foreign records: those that the job is not known to have written.
 
 use std::ops::{ControlFlow, Range};
 use std::time::Duration;
@@ -20,7 +20,7 @@ struct Job {
     producer_ids: Vec<Range<i64>>,
 }
 
-/// Reads the topic up to its first such record, or else to its current end.
+/// Whether the topic has a foreign record. Reads up to the first one, or else to the current end.
 pub(super) async fn has_records(client: Client, topic: &str) -> Result<bool, CommandError> {
     let options = ConsumerOptions {
         reset: Some(StartOffset::Earliest),
@@ -32,7 +32,8 @@ pub(super) async fn has_records(client: Client, topic: &str) -> Result<bool, Com
         let partition = TopicPartition::new(topic, index);
         ends.push((consumer.end_offset(&partition).await?, partition));
     }
-    // The ids are requested after the ends, so they cover every version that wrote before those.
+    // Request the producer ids after the end offsets, so that they cover every job version that
+    // wrote below those offsets.
     let target = format!("/api/jobs/{}", ask::encoded(topic));
     let job: Job = ask::parse(&ask::call_with(consumer.client(), "GET", &target, None).await?)?;
     for (end, partition) in ends {
@@ -57,7 +58,8 @@ fn has_foreign(mut fetched: Fetched, own: &[Range<i64>], end: i64) -> Result<boo
         let is_own = header.has_producer_id() && own.iter().any(|ids| ids.contains(&id));
         !is_own && header.base_offset < end
     });
-    // The broker writes blind alerts without a producer id.
+    // The broker's own alerts about a rule, such as `RuleBlind`, have no producer id but are not
+    // foreign.
     let found = fetched.visit(|_, record| {
         Ok(match Change::read(record.key, record.value) {
             Ok(Some(change)) if is_about_rule(&change) => ControlFlow::Continue(()),

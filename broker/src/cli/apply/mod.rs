@@ -1,9 +1,9 @@
 //! `apply` and `diff`: make topics, jobs and dashboards match their declarations, or show what that
 //! would change. Everything is validated before the first change.
 //!
-//! A declaration is stored word for word in its derived topic's config `aggregation`, so any Kafka
-//! admin client could do the same. It also brings the topics for late records and dead letters, and
-//! the derived topic's other settings.
+//! A declaration is stored verbatim in its derived topic's config `aggregation`, so any Kafka admin
+//! client could do the same. Applying it also sets up the topics for late records and dead letters,
+//! and the derived topic's other settings.
 
 mod execute;
 mod folders;
@@ -88,12 +88,12 @@ pub(super) struct Wanted {
     pub documents: Documents,
     pub topics: Vec<PlainTopic>,
     advice: Advice,
-    /// Keeps the jobs in the catalogue while the command runs.
+    /// Held only to keep the compiled jobs cached in the catalogue while the command runs.
     _definitions: Vec<Arc<Definition>>,
 }
 
 impl Wanted {
-    /// Describes the declared topics and their sources together, for all the lookups that follow.
+    /// Prefetches the descriptions of the declared topics and their sources, for all later lookups.
     async fn describe_topics(&self, client: &mut Client) {
         let jobs = &self.documents.declarations;
         let sources = jobs
@@ -108,7 +108,8 @@ impl Wanted {
             .await;
     }
 
-    /// Every validation error of every file goes to stderr.
+    /// Converts the parsed files. If any has validation errors, prints them all to stderr and
+    /// fails.
     pub fn of(resources: Resources) -> Result<Wanted, CommandError> {
         resources.errors().iter().for_each(report);
         let Resources {
@@ -203,7 +204,7 @@ async fn carry_out(
     for (topic, warning) in unheard {
         warn_about(&topic, warning);
     }
-    // Last, since one declaration's topic may be another's source.
+    // Check the sources after all changes, since one declaration's topic may be another's source.
     for job in declarations {
         match dry_run {
             true => note_missing_sources(&mut client, job, wanted).await?,
@@ -225,7 +226,7 @@ async fn carry_out(
     args.strict.check()
 }
 
-/// As without a dry run, stdout has one line for each step.
+/// Prints a step of a dry run: one line to stdout, as in a real run, and the details to stderr.
 fn print_dry_run(step: &Step<'_>) -> Result<(), CommandError> {
     print(&format!("{}: {} (dry run)\n", step.subject, step.outcome))?;
     for line in &step.differences {
@@ -249,7 +250,7 @@ async fn note_missing_sources(
     Ok(())
 }
 
-/// Returns whether `apply` would change anything.
+/// Prints what `apply` would change, and returns whether there is any change.
 pub(super) async fn diff(args: &DiffArgs) -> Result<bool, CommandError> {
     let wanted = args.read()?;
     let mut client = args.connect.connect_briefly().await?;
@@ -282,7 +283,8 @@ pub(super) async fn diff(args: &DiffArgs) -> Result<bool, CommandError> {
     Ok(steps.iter().any(Step::is_change))
 }
 
-/// A reader that closes stdout, as `head` does, changes neither what is applied nor the exit code.
+/// Prints to stdout, but ignores a closed pipe (as with `head`), which must affect neither what is
+/// applied nor the exit code.
 fn print_if_open(text: &str) -> Result<(), CommandError> {
     match print(text) {
         Err(CommandError::OutputClosed) => Ok(()),

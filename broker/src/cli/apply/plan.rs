@@ -1,4 +1,4 @@
-//! Finds the steps of an `apply`, and has the broker validate all of them.
+//! Plans the steps of an `apply`, and has the broker validate all of them.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -23,12 +23,12 @@ use crate::cli::terminal::busy;
 use crate::cli::{ask, diagnosis, life};
 
 pub(super) struct Step<'w> {
-    /// Begins each line about the step.
+    /// The name of the topic or dashboard, which prefixes each output line about the step.
     pub subject: String,
-    /// Such as `created`.
+    /// The outcome to print, such as `created`.
     pub outcome: String,
     pub differences: Vec<String>,
-    /// What happens to state, results and rules.
+    /// Notes on how the step affects state, results and rules.
     pub effects: Vec<String>,
     /// See [`Planned::drift`].
     pub drift: Vec<String>,
@@ -88,7 +88,7 @@ impl<'w> Step<'w> {
     }
 }
 
-/// Prints every refusal, and fails if there is one.
+/// Plans and validates all steps. If there are errors, prints them all and fails.
 pub(super) async fn steps<'w>(
     client: &mut Client,
     args: &DiffArgs,
@@ -163,8 +163,9 @@ pub(super) async fn steps<'w>(
     Err(CommandError::Reported)
 }
 
-/// The broker places validation errors in the config `aggregation`, one on each line. The user
-/// knows no such file, and gets the source lines instead.
+/// Converts the broker's validation errors, one per line, into messages. Their positions refer to
+/// the config `aggregation`, which is not a file that the user knows, so the messages quote the
+/// source line instead.
 fn refusal_of(change: &TopicChange, error: &str) -> Vec<Message> {
     let located = |error: &str| {
         let (_, place) = error.split_once(&format!("{AGGREGATION}:"))?;
@@ -261,7 +262,7 @@ impl Posted {
     }
 }
 
-/// `jobs` are applied with the dashboard.
+/// Creates or updates a dashboard. `jobs` are the declarations that are applied together with it.
 pub async fn post_dashboard(
     client: &mut Client,
     dashboard: &Dashboard,

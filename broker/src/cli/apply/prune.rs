@@ -1,5 +1,5 @@
-//! Decides what `--prune` deletes. It spares whatever a file below the named directories declares,
-//! also if that file is not applied.
+//! Decides what `--prune` deletes. It keeps whatever any file below the given directories declares,
+//! even a file that is not applied.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -71,8 +71,8 @@ pub(super) async fn steps<'w>(
     Ok(steps)
 }
 
-/// Takes what a file declares out of both lists, and returns the jobs among that. An invalid file
-/// may declare any name that it contains.
+/// Removes what the file declares from the prune candidates `topics` and `dashboards`, and returns
+/// the jobs removed. An invalid file is assumed to declare every name that it contains.
 fn spare(
     file: &Path,
     topics: &mut Vec<String>,
@@ -85,7 +85,7 @@ fn spare(
     } = Resources::read(&[file.to_owned()], Depth::Top);
     let mut text = String::new();
     if !declared.validation_errors.is_empty() {
-        // The text may be too long, or in another encoding.
+        // Fall back to a lossy read if the file is too long or in another encoding.
         let lossy = |_| std::fs::read(file).map(|it| String::from_utf8_lossy(&it).into_owned());
         text = read_text(file)
             .or_else(lossy)
@@ -154,7 +154,7 @@ async fn job_step<'w>(
     })
 }
 
-/// Whether the topic is adopted, or has a record that is not known to be its job's.
+/// Whether the topic is adopted, or has a record that its job is not known to have written.
 async fn is_shared(
     client: &mut Client,
     args: &DiffArgs,
@@ -170,7 +170,8 @@ async fn is_shared(
     foreign::has_records(args.connect.connect_briefly().await?, topic).await
 }
 
-/// A deletion has no dry run, so this asks for the authorized operations (KIP-430).
+/// Checks that the user may perform the deletions. These have no dry run, so this queries the
+/// authorized operations (KIP-430).
 async fn check_rights(client: &mut Client, steps: &[Step<'_>]) -> Result<(), CommandError> {
     let request = MetadataRequest::default()
         .with_topics(None)

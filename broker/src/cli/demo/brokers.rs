@@ -1,4 +1,4 @@
-//! The brokers of the demonstration, as processes of this same program.
+//! Runs the brokers of a multi-broker demo as child processes of this same executable.
 
 use std::fs;
 use std::io;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::cli::error::CommandError;
 use crate::cli::terminal::print;
 
-/// How far the ports between brokers are above the ports for clients.
+/// A broker's inter-broker port is its client port plus this number.
 const PEER_PORT_DISTANCE: u16 = 100;
 
 const START_TIME_MAX: Duration = Duration::from_secs(60);
@@ -29,16 +29,16 @@ struct Node {
     has_ended: bool,
 }
 
-/// Several running brokers.
+/// The demo's broker processes.
 pub(super) struct Brokers {
     nodes: Vec<Node>,
-    /// Where the first broker serves the page.
+    /// The address of the first broker's web UI.
     page: SocketAddr,
 }
 
 impl Brokers {
-    /// Starts the brokers and waits until each one serves clients. Clients reach them at `listen`
-    /// and the ports after it. The first broker serves the page on `page_port` if that is free.
+    /// Starts the brokers and waits until each one serves clients. They listen on `listen` and the
+    /// following ports. The first broker serves the web UI on `page_port` if that is free.
     pub(super) async fn start(
         count: u16,
         listen: &str,
@@ -72,18 +72,18 @@ impl Brokers {
         Ok(brokers)
     }
 
-    /// The addresses of all brokers, for clients.
+    /// The addresses of all brokers, as a comma-separated bootstrap list.
     pub(super) fn bootstrap(&self) -> String {
         let addresses = self.nodes.iter().map(|node| node.address.as_str());
         addresses.collect::<Vec<_>>().join(",")
     }
 
-    /// The address of the page.
+    /// The address of the web UI.
     pub(super) fn page(&self) -> SocketAddr {
         self.page
     }
 
-    /// A line for each broker: its address, its process and its log.
+    /// A line for each broker, with its address, process id and log file.
     pub(super) fn describe(&self) -> String {
         let lines = self.nodes.iter().map(|node| {
             let pid = node.child.id().unwrap_or_default();
@@ -96,8 +96,9 @@ impl Brokers {
         lines.collect()
     }
 
-    /// Waits for an answer of each broker. A broker answers once the cluster knows it; it listens
-    /// earlier, and a topic could then find too few brokers for its replicas.
+    /// Waits until each broker responds, which it does once it is registered. An open port is not
+    /// enough: a broker listens earlier, and a new topic could then find too few brokers for its
+    /// replicas.
     async fn wait_until_serving(&mut self) -> Result<(), CommandError> {
         let deadline = Instant::now() + START_TIME_MAX;
         for node in &mut self.nodes {
@@ -116,7 +117,7 @@ impl Brokers {
         Ok(())
     }
 
-    /// Reports brokers that end. Returns when there is no majority left.
+    /// Reports brokers that exit. Fails once no majority is left.
     pub(super) async fn watch(&mut self) -> Result<(), CommandError> {
         loop {
             for node in &mut self.nodes {
@@ -143,12 +144,12 @@ impl Brokers {
         }
     }
 
-    /// Asks all brokers to stop and waits until they have. Those that take too long are killed.
+    /// Sends SIGTERM to all brokers and waits for them to exit. Kills any that take too long.
     pub(super) async fn stop(mut self) {
         for node in &self.nodes {
             let pid = node.child.id().and_then(|id| i32::try_from(id).ok());
             if let Some(pid) = pid.and_then(Pid::from_raw) {
-                // A broker may just have ended by itself.
+                // Ignore errors: the broker may have just exited.
                 let _ = kill_process(pid, Signal::TERM);
             }
         }
@@ -165,7 +166,7 @@ impl Brokers {
     }
 }
 
-/// The first port from `wanted` on at which so many brokers can listen.
+/// The first port at or above `wanted` that starts a range of free ports for `count` brokers.
 pub(super) fn first_free_port(wanted: u16, count: u16) -> u16 {
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let fits = |first: &u16| {
@@ -182,13 +183,13 @@ fn host_and_port(listen: &str) -> Result<(&str, u16), CommandError> {
         .ok_or_else(|| CommandError::Refused(format!("--listen {listen} is not host:port")))
 }
 
-/// Local addresses that nobody listens on. The first one has `first_port` if that is free.
+/// Finds `count` free local addresses. The first one has `first_port` if that is free.
 fn free_addresses(count: u16, first_port: u16) -> io::Result<Vec<SocketAddr>> {
     let sockets = (0..count).map(|_| {
         let usual = TcpListener::bind((Ipv4Addr::LOCALHOST, first_port));
         usual.or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
     });
-    // All are open at once, so that they differ.
+    // Keep all sockets open at the same time, so that their ports differ.
     let sockets: Vec<TcpListener> = sockets.collect::<io::Result<_>>()?;
     sockets.iter().map(TcpListener::local_addr).collect()
 }
@@ -225,7 +226,8 @@ fn start_node(
         .stdin(Stdio::null())
         .stdout(output.try_clone().map_err(failed(&log))?)
         .stderr(output)
-        // Ctrl-C must reach only the demonstration, which stops its brokers itself.
+        // Use a separate process group, so that Ctrl-C reaches only the demo, which stops its
+        // brokers.
         .process_group(0)
         .kill_on_drop(true);
     let child = command.spawn().map_err(failed(&log))?;

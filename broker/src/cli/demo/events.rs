@@ -1,4 +1,4 @@
-//! Makes up the traffic of a shop: orders, page views and request timings, with the flaws of real
+//! Generates the traffic of a shop: orders, page views and request timings, with the flaws of real
 //! streams.
 //!
 //! The same seed and times give the same events. Some events are out of order, some late by whole
@@ -19,15 +19,15 @@ const PAGES: [&str; 7] = [
 ];
 /// The pages with articles to buy.
 const ARTICLES: [&str; 4] = ["/shoes", "/coats", "/hats", "/sale"];
-/// How long somebody stays who looks at many pages.
+/// The length of a visit by one of the few visitors who view many pages.
 const VISIT_MS: u64 = 25_000;
 const SERVICES: [&str; 4] = ["catalog", "checkout", "payment", "search"];
 
-/// Out of a thousand events, how many are out of order within the examples' bound, and how many
-/// are late by whole windows.
+/// The rates per thousand events: out of order but within the example jobs' bound, and late by
+/// whole windows.
 const OUT_OF_ORDER_PERMILLE: u64 = 150;
 const LATE_PERMILLE: u64 = 2;
-/// One event in so many is malformed. At random, several would meet in one short window.
+/// Every 700th event is malformed. With a random choice, several could fall into one short window.
 const EVENTS_PER_MALFORMED: u64 = 700;
 
 /// Every few minutes, many payments fail for a while, so that an alert fires and resolves. It
@@ -70,14 +70,14 @@ pub(super) struct EventGenerator {
     random: Xorshift,
     order_id: u64,
     events: u64,
-    /// No event is delayed to before this time.
+    /// The earliest event time that a delayed event may get.
     pub delays_from_ms: i64,
-    /// The times of failing payments are counted from here.
+    /// The start of the demo, from which the periods of failing payments are scheduled.
     began_ms: i64,
 }
 
 impl EventGenerator {
-    /// `began_ms` is the time at which the demonstration begins. Events may lie before it.
+    /// Creates a generator for a demo that starts at `began_ms`. Events may have earlier times.
     pub fn new(seed: u64, began_ms: i64) -> EventGenerator {
         EventGenerator {
             random: Xorshift::new(seed),
@@ -147,7 +147,8 @@ impl EventGenerator {
     fn view(&mut self, happened_ms: i64) -> Event {
         let page = self.popular(&PAGES);
         let visitor = match self.random.below(20) {
-            // Few people look at many pages. They leave after a while, and others come.
+            // One view in 20 comes from one of three active visitors, who are replaced every
+            // `VISIT_MS`.
             0 => happened_ms.unsigned_abs() / VISIT_MS * 3 + self.random.below(3),
             _ => 1_000_000_000 + self.random.below(2_000_000),
         };
@@ -197,8 +198,8 @@ impl EventGenerator {
         }
     }
 
-    /// Damages an event as it happens in practice: a truncated line, a word instead of a number, a
-    /// missing time.
+    /// Corrupts an event in a realistic way: a truncated line, a word instead of a number, or a
+    /// missing time field.
     fn damage(&mut self, event: &mut Event) {
         match self.random.below(3) {
             0 => {
@@ -239,7 +240,7 @@ struct Xorshift {
 
 impl Xorshift {
     fn new(seed: u64) -> Xorshift {
-        // A state of zero would stay zero.
+        // Avoid a state of zero, which xorshift never leaves.
         Xorshift {
             state: seed.max(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
         }
@@ -252,7 +253,7 @@ impl Xorshift {
         self.state
     }
 
-    /// A number below `bound`, which is small and positive.
+    /// A random number below `bound`, which must be small and positive.
     fn below(&mut self, bound: u64) -> u64 {
         (self.next() >> 16) % bound
     }

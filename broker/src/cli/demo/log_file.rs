@@ -9,7 +9,7 @@ use tracing_subscriber::EnvFilter;
 
 use crate::cli::terminal::log_through;
 
-/// Past this size, the file starts again.
+/// The log file is emptied when it exceeds this size.
 const BYTES_MAX: u64 = 16 << 20;
 
 pub(super) fn log_to(path: &Path) -> io::Result<()> {
@@ -17,7 +17,7 @@ pub(super) fn log_to(path: &Path) -> io::Result<()> {
     let file = Arc::new(File::options().create(true).append(true).open(path)?);
     log_through(EnvFilter::new("warn"), false, move || {
         if file.metadata().is_ok_and(|it| it.len() > BYTES_MAX) {
-            // There is no other place to report a failure of the log.
+            // Ignore errors, since there is nowhere to log them.
             drop(file.set_len(0));
         }
         Arc::clone(&file)

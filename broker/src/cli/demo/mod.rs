@@ -1,10 +1,10 @@
-//! `demo`: runs a broker, the example aggregations, a shop's made-up traffic and a display of the
-//! results, all in one process. It can also run several brokers, each as a process of its own.
+//! `demo`: runs a broker, the example jobs, a shop's generated traffic and a display of the results
+//! in one process. It can also run several brokers, each in its own process.
 //!
-//! All parts talk to the broker over its socket, as any client does: they create topics, apply the
-//! declarations, produce records and consume results. The data stays in the directory, so a second
-//! start continues with it. The first one makes up a past as well, so that the page has something
-//! to show at once.
+//! All parts use the broker's socket like any client: they create topics, apply the declarations,
+//! produce records and consume results. The data directory is kept, so a second start resumes from
+//! it. The first start also generates historical events, so that the web UI has data to show at
+//! once.
 
 mod brokers;
 mod events;
@@ -38,8 +38,8 @@ use brokers::Brokers;
 use events::{EventGenerator, Stream};
 use show::Screen;
 
-/// The examples that a shop needs, by file name: its orders, its visitors and its systems, each
-/// with alerts.
+/// The example declarations, with their file names: jobs and alerts for the shop's orders, visitors
+/// and systems.
 const EXAMPLES: [(&str, &str); 8] = [
     (
         "orders-per-minute.yaml",
@@ -74,10 +74,10 @@ const EXAMPLES: [(&str, &str); 8] = [
         include_str!("../../../../examples/system-alerts.yaml"),
     ),
 ];
-/// The example of a dashboard.
+/// The example dashboard.
 const DASHBOARD: &str = include_str!("../../../../examples/dashboards/shop.yaml");
 const DEFAULT_PORT: u16 = 9092;
-/// In the data directory.
+/// The name of the log file in the data directory.
 const LOG_FILE: &str = "demo.log";
 /// The time between two batches of events.
 const TICK: Duration = Duration::from_millis(50);
@@ -86,9 +86,10 @@ const SOURCE_PARTITIONS: i32 = 4;
 /// The consumer group that reads the orders.
 const GROUP: &str = "warehouse";
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-/// The first windows have few events, so a late one would be a large share of them.
+/// No events are delayed for this long at first: the first windows have few events, so one late
+/// event would be a large share.
 const ON_TIME_MS: i64 = 60_000;
-/// More events than these are not made up for the past.
+/// The maximum number of historical events to generate.
 const PAST_EVENTS_MAX: i64 = 200_000;
 
 #[derive(Debug, Args)]
@@ -190,7 +191,7 @@ fn page_port(config: &BrokerConfig) -> u16 {
     config.http_listeners.first().map_or(0, |first| first.port)
 }
 
-/// The demo's first lines: the address of the web UI, and the reason if its port is another one.
+/// The demo's first lines: the address of the web UI, and a note if the `wanted` port was in use.
 fn page_lines(address: SocketAddr, wanted: u16) -> String {
     let taken = address.port();
     let reason = match wanted == 0 || wanted == taken {
@@ -234,7 +235,7 @@ async fn show_all(args: &DemoArgs, address: &str, place: &str) -> Result<(), Com
         }
     }
     if new > 0 {
-        // Not later, because it may have been changed on the page.
+        // Post the dashboard only on the first start, so that edits made in the web UI are kept.
         for dashboard in &dashboards() {
             post_dashboard(&mut client, dashboard, &[], false).await?;
         }
@@ -289,7 +290,7 @@ fn introduce(
     print(&text)
 }
 
-/// Produces the events of the time before `now_ms`.
+/// Produces the historical events that lead up to `now_ms`.
 async fn make_past(
     producer: &mut Producer,
     generator: &mut EventGenerator,
@@ -322,8 +323,8 @@ async fn send(
     Ok(producer.send(&record).await?)
 }
 
-/// Produces `rate` events per second without end. If the machine was busy, it catches up on at most
-/// one second's worth.
+/// Produces `rate` events per second indefinitely. After a stall, it catches up on at most one
+/// second's worth.
 async fn produce(
     mut producer: Producer,
     mut generator: EventGenerator,
@@ -346,7 +347,7 @@ async fn produce(
     }
 }
 
-/// Prints results as they arrive, but not those of the past that was made up.
+/// Prints results as they arrive, except those of the generated history.
 async fn show(
     mut consumer: Consumer,
     mut screen: Screen,
@@ -362,7 +363,7 @@ async fn show(
     }
 }
 
-/// Reads the orders as a consumer group without end, so that the page has a group to show.
+/// Consumes the orders in a consumer group indefinitely, so that the web UI has a group to show.
 async fn ship_orders(address: &str) {
     loop {
         if let Err(error) = read_as_group(address).await {

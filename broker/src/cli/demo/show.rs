@@ -10,18 +10,18 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use streamgauge_client::ConsumedRecord;
 
-/// The time between two results of one job.
+/// The minimum time between two printed results of one job.
 const RESULT_INTERVAL_MS: i64 = 300_000;
-/// The same with several brokers, where results show that the cluster survives a kill.
+/// The interval with several brokers, shorter to show that the cluster survives a killed broker.
 const CLUSTER_RESULT_INTERVAL_MS: i64 = 4_000;
 
 const COLUMNS_MAX: usize = 3;
 
-/// Turns records into lines.
+/// Formats alert changes and a sample of the results as lines for the terminal.
 #[derive(Debug)]
 pub(super) struct Screen {
     interval_ms: i64,
-    /// By topic.
+    /// When the next result of each topic may be printed.
     next_result_at_ms: BTreeMap<String, i64>,
 }
 
@@ -60,7 +60,7 @@ impl Screen {
     }
 }
 
-/// `None` for tombstones, and for changes of alerts that concern nobody yet.
+/// Formats a record. `None` for tombstones, and for alert changes other than firing or resolving.
 fn line_of(record: &ConsumedRecord) -> Option<Line> {
     record.value.as_ref()?;
     let object = |bytes: &Option<bytes::Bytes>| -> Map<String, Value> {
@@ -68,7 +68,7 @@ fn line_of(record: &ConsumedRecord) -> Option<Line> {
         serde_json::from_slice(bytes).unwrap_or_default()
     };
     let (key, value) = (object(&record.key), object(&record.value));
-    // A result's timestamp is its window's last millisecond.
+    // Add 1 to get the window's end: a result's timestamp is its window's last millisecond.
     let time = time_of_day(record.timestamp + 1);
     if let (Some(Value::String(alert)), Some(Value::String(state))) =
         (value.get("alert"), value.get("state"))
@@ -80,7 +80,7 @@ fn line_of(record: &ConsumedRecord) -> Option<Line> {
         let is_news = matches!(&**state, "firing" | "resolved") && before != Some(state);
         return is_news.then(|| Line::Alert(format!("{time}  {alert} {state}: {summary}")));
     }
-    // Key and value both hold the window's bounds.
+    // Omit the window bounds, which both the key and the value contain.
     let group = pairs(key.iter().filter(|(name, _)| !name.starts_with("window_")));
     let columns = pairs(
         value
@@ -116,7 +116,7 @@ fn rounded(number: &str) -> String {
     }
 }
 
-/// UTC, `HH:MM:SS`.
+/// Formats a timestamp as `HH:MM:SS` in UTC.
 fn time_of_day(milliseconds: i64) -> String {
     let second = milliseconds.div_euclid(1000).rem_euclid(24 * 60 * 60);
     format!(

@@ -20,7 +20,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 const STDIN: &str = "-";
 
 pub(super) enum Event {
-    /// The following lines are from this file, or from stdin.
+    /// The following lines are from this file, or from stdin if `None`.
     Opened(Option<String>),
     Line(Vec<u8>),
     Failed(CommandError),
@@ -56,7 +56,8 @@ pub(super) fn check(
     Ok(progress.with_style(style))
 }
 
-/// Other errors are reported when the file is sent, after the lines before them.
+/// Fails if a decoded line is not UTF-8. Read errors are ignored here: they are reported when the
+/// file is sent, after the preceding lines.
 fn check_text(path: &Path, encoding: Option<&'static Encoding>) -> io::Result<()> {
     let file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
     let lines = lines_of(Box::new(file), true, encoding, true).into_iter();
@@ -69,7 +70,7 @@ fn check_text(path: &Path, encoding: Option<&'static Encoding>) -> io::Result<()
     }
 }
 
-/// `None` for a pipe or a device, which must be opened only once.
+/// The size of a regular file. `None` for a pipe or a device, which must be opened only once.
 fn size_of(path: &Path) -> io::Result<Option<u64>> {
     match path.metadata()? {
         found if found.is_dir() => Err(io::Error::other(
@@ -136,7 +137,7 @@ fn send_lines(
     };
     let is_file = name.is_some();
     send(Event::Opened(name))?;
-    // A terminal reports the end of its input only once.
+    // Do not read again after an empty input: a terminal signals end-of-file only once.
     if !input.fill_buf()?.is_empty() {
         for line in lines_of(input, is_file, encoding, splits_at_return)? {
             send(Event::Line(line?))?;

@@ -1,7 +1,8 @@
-//! Splits the input of `produce` into lines, however an editor or a shell has saved it.
+//! Splits the input of `produce` into lines, whatever its encoding and line endings.
 //!
 //! A line ends with LF or CR LF, or with CR in a text without any LF. A byte order mark is dropped,
-//! and the encoding of that mark or of `--encoding` becomes UTF-8. Other bytes stay as they are.
+//! and text in the encoding of that mark or of `--encoding` is converted to UTF-8. Other bytes are
+//! left unchanged.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read, Split};
 
@@ -13,11 +14,11 @@ const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(super) struct Lines<'i> {
     input: Box<dyn BufRead + 'i>,
     is_first: bool,
-    /// `None` unless the input is converted.
+    /// The encoding from which the input is converted to UTF-8, if any.
     encoding: Option<&'static Encoding>,
-    /// False if CR alone ends no line.
+    /// Whether a lone CR may end a line.
     splits_at_return: bool,
-    /// The lines of an input that ends them with CR alone.
+    /// The remaining lines, if the input's lines end with a lone CR.
     by_return: Option<Split<Cursor<Vec<u8>>>>,
 }
 
@@ -35,8 +36,8 @@ impl<'i> Lines<'i> {
         let is_converted = encoding.name() != "UTF-8";
         let has_mark = beginning.first() >= Some(&0xef);
         Ok(Lines {
-            // The decoder waits for three bytes, which would hold back a short line from a
-            // terminal.
+            // Use the decoder only if needed: it waits for three bytes, which would delay a short
+            // line from a terminal.
             input: match has_mark || is_converted {
                 true => Box::new(BufReader::new(text::reader(input, encoding))),
                 false => Box::new(input),
@@ -92,12 +93,13 @@ impl Iterator for Lines<'_> {
     }
 }
 
-/// False for a line in another encoding. UTF-16 without a mark has a NUL beside each letter.
+/// Whether the line is UTF-8 without NUL bytes, which indicate UTF-16 without a byte order mark.
 pub(super) fn is_utf8(line: &[u8]) -> bool {
     std::str::from_utf8(line).is_ok() && !line.contains(&0)
 }
 
-/// Why the lines of an input with this first one are probably not its records.
+/// Returns a warning if the first line suggests malformed input: single-quoted JSON or CR line
+/// endings.
 pub(super) fn doubt_about(first_line: &[u8]) -> Option<&'static str> {
     let line = std::str::from_utf8(first_line).ok()?;
     if line
@@ -114,7 +116,7 @@ pub(super) fn doubt_about(first_line: &[u8]) -> Option<&'static str> {
     )
 }
 
-/// True if an input with this first line is a table with a header.
+/// Whether the first line looks like the header of a table, such as CSV.
 pub(super) fn is_table(first_line: &[u8]) -> bool {
     let line = String::from_utf8_lossy(first_line);
     let has_names = |delimiter: &char| {

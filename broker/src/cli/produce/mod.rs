@@ -1,7 +1,7 @@
-//! `produce TOPIC [FILE…]`: writes the records of the files, or of stdin: usually one a line.
+//! `produce TOPIC [FILE…]`: writes the records in the files or on stdin, usually one per line.
 //!
-//! Lines that are available are sent together. Only a record of several lines waits for more, so
-//! one can also type them.
+//! The available lines are sent together without waiting for more, so records can be typed
+//! interactively. Only an incomplete multi-line record waits for more input.
 
 mod input;
 mod lines;
@@ -24,7 +24,7 @@ use crate::cli::report;
 use input::Event;
 use output::Output;
 
-/// How long a pipe or a terminal may pause within lines that may be one record.
+/// How long to wait on a pipe or a terminal for the rest of a possible multi-line record.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
@@ -83,7 +83,7 @@ pub(super) async fn run(args: &ProduceArgs) -> Result<(), CommandError> {
 }
 
 async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), CommandError> {
-    // Nobody types into a regular file, so its lines can wait for a full batch.
+    // Regular files are not interactive, so their lines can wait for a full batch.
     let has_only_files = progress.length().is_some();
     let mut output = Output::connect(args, has_only_files).await?;
     let is_by_line = args.lines || args.key_separator.is_some();
@@ -99,12 +99,12 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
         if events.is_empty() && !has_only_files {
             output.flush().await?;
         }
-        // The block sets no timer unless it is polled.
+        // Wrap the sleep in a block, so that no timer is created unless it is polled.
         let paused = async { tokio::time::sleep(PAUSE_MAX).await };
         let event = tokio::select! {
             biased;
             _ = &mut stopped, if !is_stopped => {
-                // The lines that have been read are still written.
+                // Stop reading, but still write the lines that have already been read.
                 is_stopped = true;
                 events.close();
                 continue;
@@ -147,7 +147,7 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
             break sent;
         }
     };
-    // After an error too, the records of the earlier lines are written.
+    // Flush even after an error, so that the earlier lines' records are written.
     output.flush().await?;
     ended
 }

@@ -1,5 +1,5 @@
-//! Sends the lines of `produce`, and knows which are written, so that an error says where to
-//! resume.
+//! Sends the lines of `produce`, and tracks which are written, so that an error can name the line
+//! to resume from.
 
 use std::ops::RangeInclusive;
 
@@ -14,7 +14,8 @@ use super::super::record_line::{ParsedRecord, parse_json, parse_plain};
 use super::super::terminal::printable;
 use super::{Format, ProduceArgs};
 
-/// The batches of files are larger than the default, which saves waits for the broker's disk.
+/// The batch size for files. It is larger than the default, to wait less often for the broker's
+/// disk.
 const FILE_BATCH_BYTES_MAX: usize = 512 << 10;
 
 /// Records with the numbers of their lines.
@@ -25,9 +26,9 @@ pub(super) struct Output<'a> {
     splitter: Splitter,
     producer: Producer,
     batch_bytes_max: usize,
-    /// The beginning of messages about the current input, which is empty for stdin.
+    /// The file name prefix for messages about the current input. Empty for stdin.
     pub file: String,
-    /// The lines of the current input that were sent, and those of them that are written.
+    /// How many lines of the current input have been sent (`lines`) and confirmed (`written`).
     pub lines: u64,
     written: u64,
 }
@@ -47,12 +48,14 @@ impl<'a> Output<'a> {
         };
         if is_bulk {
             client.partitions_of(&args.topic).await?;
-            // A user who may only write keeps the default.
+            // Ignore errors: a user who may not describe the topic's configs keeps the default
+            // batch size.
             let configs = client.describe_topic_configs(&args.topic).await;
             let mut configs = configs.into_iter().flatten();
             let limit = configs.find(|config| config.name == "max.message.bytes");
             if let Some(limit) = limit.and_then(|limit| limit.value?.parse::<usize>().ok()) {
-                // A batch is sent once it has passed this size, by at most as much again.
+                // Stay well below the limit, since a batch can grow to twice this size before it is
+                // sent.
                 options.batch_bytes_max = FILE_BATCH_BYTES_MAX.min(limit / 3);
             }
         }
@@ -67,7 +70,7 @@ impl<'a> Output<'a> {
         })
     }
 
-    /// Ends an input, and begins the file of this name, or stdin.
+    /// Finishes the current input, and starts the file `name`, or stdin if `None`.
     pub async fn begin(&mut self, name: Option<String>) -> Result<(), CommandError> {
         self.finish().await?;
         self.flush().await?;
@@ -82,12 +85,12 @@ impl<'a> Output<'a> {
         self.send_all(records, split).await
     }
 
-    /// True if lines are held back that may be a part of one record.
+    /// Whether lines are buffered because they may belong to an incomplete multi-line record.
     pub fn is_waiting(&self) -> bool {
         self.splitter.is_waiting()
     }
 
-    /// Sends each of those lines as a record.
+    /// Sends each buffered line as a record of its own.
     pub async fn release(&mut self) -> Result<(), CommandError> {
         let mut records = Records::new();
         self.splitter.release(&mut collector(&mut records));
@@ -102,7 +105,7 @@ impl<'a> Output<'a> {
         self.send_all(records, split).await
     }
 
-    /// `split` has the error that follows the records.
+    /// Sends the records, then fails if `split` holds an error that the splitter met after them.
     async fn send_all(
         &mut self,
         records: Records,
@@ -124,11 +127,11 @@ impl<'a> Output<'a> {
     }
 
     async fn send(&mut self, line: &[u8], lines: RangeInclusive<u64>) -> Result<(), CommandError> {
-        // A record that the broker may reject for its size must not take others with it.
+        // Flush before a large record, so that its rejection for size does not fail other records.
         if line.len() >= self.batch_bytes_max {
             self.flush().await?;
         }
-        // The elements of an array may share a line.
+        // Array elements may share a line, so that line counts as unwritten again.
         self.written = self.written.min(lines.start() - 1);
         self.lines = *lines.end();
         match send(&mut self.producer, self.args, line).await {

@@ -31,7 +31,7 @@ const RESOURCE_BROKER: i8 = 4;
 
 #[derive(Clone, Copy)]
 pub(super) enum Resource<'a> {
-    /// The dynamic defaults of all brokers.
+    /// The cluster-wide dynamic broker configs.
     Defaults,
     Broker(i32),
     Topic(&'a str),
@@ -66,13 +66,14 @@ pub(super) enum Edit {
 
 pub(super) type Edits = Vec<(&'static str, Edit)>;
 
-/// The members of the metadata log, with their directory ids.
+/// The voters and observers of the metadata quorum, with their directory ids.
 pub(super) struct Quorum {
     pub voters: BTreeMap<i32, Uuid>,
     pub observers: BTreeMap<i32, Uuid>,
 }
 
-/// The values of these settings. For a broker, those of the cluster's defaults are left out.
+/// Reads the named configs of a resource. For a broker, a value inherited from the cluster-wide
+/// defaults is returned as empty.
 pub(super) async fn configs(
     client: &mut Client,
     resource: Resource<'_>,
@@ -105,7 +106,7 @@ pub(super) async fn configs(
     Ok(configs)
 }
 
-/// Applies the edits atomically. Without any, it only checks the permission.
+/// Applies the edits atomically. With no edits, it only checks the permission.
 pub(super) async fn alter(
     client: &mut Client,
     resource: Resource<'_>,

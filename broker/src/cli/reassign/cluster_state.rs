@@ -49,8 +49,8 @@ impl ClusterState {
     pub async fn take(client: &mut Client) -> Result<ClusterState, ClientError> {
         // This request refreshes the client's address of the controller.
         client.metadata(Some(&[])).await?;
-        // A partition lists extra replicas during a reassignment. So it counts as moving if it has
-        // a reassignment either before or after the metadata is read.
+        // A partition lists extra replicas during a reassignment. So list the reassignments both
+        // before and after reading the metadata, and treat a partition in either list as moving.
         let mut moving = reassignments(client).await?;
         let request = MetadataRequest::default().with_topics(None);
         let metadata = client.call_controller(&request, 12).await?;
@@ -125,7 +125,7 @@ impl ClusterState {
         misled.map(|(id, _)| id)
     }
 
-    /// The bytes that a new replica has yet to receive.
+    /// The bytes of the partition that its new replica on `broker` has yet to receive.
     pub fn lacking_bytes(&self, id: &TopicPartition, broker: i32) -> u64 {
         let has = self.brokers.get(&broker).and_then(|it| it.sizes.get(id));
         let needs = self.partitions.get(id).map_or(0, |it| it.bytes);

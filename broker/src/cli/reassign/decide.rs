@@ -1,5 +1,5 @@
-//! Turns the cluster state into the moves of a command, or into a refusal with its remedy. No I/O
-//! or clock.
+//! Derives a command's partition moves from the cluster state, or an error with a hint. No I/O or
+//! clock.
 
 use indicatif::HumanBytes;
 use streamgauge_client::TopicPartition;
@@ -12,7 +12,7 @@ use super::cluster_state::ClusterState;
 use super::plan::{self, Move, Obstacle};
 use super::state::Task;
 
-/// The moves that copy data come first.
+/// Plans the moves of the command. Those that copy data are ordered first.
 pub(super) fn moves(cluster: &ClusterState, options: &Options) -> Result<Vec<Move>, String> {
     let brokers = cluster.plan_brokers(options.free_percent_min);
     let partitions = cluster.plan_partitions();
@@ -48,8 +48,8 @@ pub(super) fn moves(cluster: &ClusterState, options: &Options) -> Result<Vec<Mov
     Ok(moves)
 }
 
-/// A partition of the broker that has no leader. The controller drops the metrics topic when it
-/// unregisters the broker with the only replica.
+/// Finds a leaderless partition with a replica on `broker`. Ignores the metrics topic if its only
+/// replica is there, since the controller drops that topic when it unregisters the broker.
 pub(super) fn leaderless(cluster: &ClusterState, broker: i32) -> Option<&TopicPartition> {
     let found = cluster.partitions.iter().find(|(id, it)| {
         let is_dropped = id.topic == METRICS_TOPIC && it.replicas == [broker];
@@ -94,7 +94,7 @@ fn first_down(cluster: &ClusterState, except: Option<i32>) -> Option<i32> {
     ids.find(|id| !cluster.is_up(*id) && !cluster.is_cordoned(*id) && Some(*id) != except)
 }
 
-/// What becomes of a broker's vote on the metadata.
+/// What to do with a leaving broker's vote in the metadata quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Vote {
     None,
@@ -102,8 +102,9 @@ pub(super) enum Vote {
     Drop,
 }
 
-/// Keeps `wanted` voters if an observer can take over, preferably in a rack without a voter.
-/// The error says what there is to wait for.
+/// Decides the next quorum change for removing broker `leaving`. Keeps `wanted` voters if an
+/// observer can take over, preferably in a rack without a voter. The error describes what to wait
+/// for.
 pub(super) fn vote(
     brokers: &[plan::Broker],
     quorum: &Quorum,
@@ -147,8 +148,9 @@ pub(super) fn vote(
     Ok(successor.map_or(Vote::Drop, |it| Vote::PassTo(it.id)))
 }
 
-/// What still depends on the broker. The replicas of a broker that is down do not count: the
-/// controller drops the metrics topic when it unregisters the broker, and refuses for others.
+/// Describes what still depends on the broker, if anything. Replicas on a broker that is down are
+/// ignored: on unregistration, the controller drops the metrics topic and refuses if there are
+/// others.
 pub(super) fn remains(assigned: &Assigned, id: i32, is_up: bool) -> Option<String> {
     let witnesses = assigned.witnesses + assigned.changing_witnesses;
     if assigned.is_drained() || (!is_up && witnesses == 0) {

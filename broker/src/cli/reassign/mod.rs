@@ -4,7 +4,7 @@
 //! them out with Kafka's reassignments, a few at a time. `state` lets a later run continue or
 //! cancel them.
 //!
-//! Scripts switch a broker off when `broker remove` succeeds. So unlike other commands, these fail
+//! Scripts shut a broker down when `broker remove` succeeds. So unlike other commands, these fail
 //! when they are interrupted, and continue when stdout is closed.
 
 mod admin;
@@ -38,9 +38,9 @@ use prepare::Prepared;
 pub(super) use raise::raise;
 use state::{State, Task};
 
-/// The least pause between two steps. It grows with the time that a step takes.
+/// The minimum pause between two steps. It grows with the time that a step takes.
 const STEP_INTERVAL: Duration = Duration::from_millis(250);
-/// How long steps may fail in a row, as while a broker restarts.
+/// How long steps may keep failing, for example while a broker restarts.
 const FAILING_TIME_MAX: Duration = Duration::from_mins(2);
 const FREE_PERCENT_MIN: u8 = 15;
 
@@ -205,7 +205,8 @@ async fn cancel(client: &mut Client, task: Task, format: Format) -> Result<(), C
         |cluster: &ClusterState| State::load(cluster).map(|it| it.filter(|it| it.task == task));
     let mut notes = Vec::new();
     if let Some(State { voters, .. }) = stored(&cluster)? {
-        // This stops a process that still runs the command, which may just have changed the state.
+        // Clear the owner to stop any process that still runs the command. Then reload the state,
+        // which that process may just have changed.
         let disown = vec![(REASSIGNMENT_OWNER, Edit::Delete)];
         admin::alter(client, Resource::Defaults, disown).await?;
         cluster = prepare::cluster(client, |_| true).await?;
@@ -274,7 +275,8 @@ fn unfinished(reason: &str, task: Task) -> CommandError {
     ))
 }
 
-/// Whether a broker or the controller may only be restarting.
+/// Whether the error may be due to a restart of a broker or the controller, and so is worth a
+/// retry.
 fn is_transient(error: &ClientError) -> bool {
     error.is_retriable() || error.code() == Some(ErrorCode::BrokerNotAvailable)
 }

@@ -1,5 +1,5 @@
-//! Carries out a command. Each step reads the cluster and does what is due, so a step that fails
-//! halfway can be repeated, by this process or by another.
+//! Executes a removal or a rebalance. Each step reads the cluster state and does what is due, so a
+//! step that fails halfway can be repeated, by this process or by another.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -18,15 +18,16 @@ use super::plan::{self, Move};
 use super::state::{self, Started, State, Task};
 use super::{Options, throttle};
 
-/// Sizes change under a rebalance, so it stops after this many undisturbed plans.
+/// A rebalance stops after this many plans have run without interference, since partition sizes
+/// keep changing.
 const PLANS_MAX: usize = 3;
 const ELECTION_ROUNDS_MAX: usize = 8;
-/// Changes of the preferred leader in one request.
+/// The maximum number of preferred leader changes in one request.
 const REORDERS_MAX: usize = 500;
 
 pub(super) enum Step {
     Working(Status),
-    /// No plan is possible now, for this reason.
+    /// No plan is currently possible, for this reason.
     Blocked(String),
     /// Another process has cancelled the command or taken it over.
     Disowned(&'static str),
@@ -46,7 +47,7 @@ pub(super) struct Mover<'a> {
     election_rounds: usize,
     /// The moves that this process has seen complete.
     pub done: Vec<Move>,
-    /// What the operator should know at the end.
+    /// Notes to print for the operator at the end.
     pub notes: BTreeSet<String>,
 }
 
@@ -78,7 +79,8 @@ impl<'a> Mover<'a> {
         let stored = State::load(&cluster)?.map_or_else(Vec::new, |it| it.moves);
         match cluster.defaults.get(REASSIGNMENT_OWNER) {
             Some(owner) if *owner == self.owner => {
-                // The previous owner's last step may have come after the takeover.
+                // Adopt unknown stored moves: the previous owner may have started them after the
+                // takeover.
                 let unknown = |it: &Started| self.state.moves.iter().all(|own| own.id() != it.id());
                 let adopted = stored
                     .into_iter()
@@ -87,7 +89,8 @@ impl<'a> Mover<'a> {
                 self.state.moves.append(&mut adopted);
             }
             Some(_) => {
-                // Or the takeover has overwritten that step.
+                // Another process has taken over, and may have overwritten the state of this one's
+                // last step. Revert the moves that the stored state lacks.
                 let moves = &mut self.state.moves;
                 moves.retain(|own| stored.iter().all(|it| it.id() != own.id()));
                 state::revert(self.client, &cluster, moves).await?;
@@ -96,7 +99,8 @@ impl<'a> Mover<'a> {
             // This process has released the state, and the response was lost.
             None if self.is_releasing => {}
             None => {
-                // The last step may have started moves that the cancellation did not see.
+                // The command was cancelled. Release again, since the last step may have started
+                // moves that the cancellation missed.
                 self.state.release(self.client, &cluster).await?;
                 return Ok(Step::Disowned("has been ended by another process"));
             }
@@ -118,7 +122,8 @@ impl<'a> Mover<'a> {
         Ok(Step::Working(self.status(&cluster)))
     }
 
-    /// Takes the moves that have ended, in whatever way, out of the state.
+    /// Removes the moves that have ended, successfully or not, from the state, and lifts their
+    /// throttles.
     async fn collect(&mut self, cluster: &ClusterState) -> Result<(), ClientError> {
         let all = self.state.moves.iter().cloned();
         let (moving, ended): (Vec<_>, Vec<_>) = all.partition(|it| it.is_moving(cluster));
@@ -141,8 +146,8 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
-    /// Starts queued moves up to the limit. It drops those that the cluster has outdated, which
-    /// the next plan replaces.
+    /// Starts queued moves up to the limit. Drops those that are no longer possible; the next plan
+    /// replaces them.
     async fn start(&mut self, cluster: &ClusterState) -> Result<(), ClientError> {
         let mut brokers = cluster.plan_brokers(self.options.free_percent_min);
         let (mut targets, mut reorders) = (Vec::new(), Vec::new());
@@ -205,7 +210,8 @@ impl<'a> Mover<'a> {
             Task::Rebalance => Outcome::Balanced,
             Task::Remove(id) if cluster.brokers.contains_key(&id) => Outcome::Drained,
             Task::Remove(id) => {
-                // DescribeCluster omits the brokers that lack the client's listener.
+                // Confirm that the broker is unregistered: DescribeCluster omits brokers that lack
+                // the client's listener.
                 let target = assignment_path(id);
                 let answer = self.client.ask_monitoring("GET", &target, None).await?;
                 if answer.status != 404 {
@@ -233,15 +239,16 @@ impl<'a> Mover<'a> {
         Ok(Step::Done(outcome, cluster))
     }
 
-    /// The partitions that this command should hand to their preferred leaders.
+    /// The partitions that need a preferred leader election: all in a rebalance, otherwise only
+    /// moved ones.
     fn misled(&self, cluster: &ClusterState) -> Vec<TopicPartition> {
         let moved = BTreeSet::from_iter(self.done.iter().map(|it| &it.partition));
         let own = |id: &&TopicPartition| self.options.task == Task::Rebalance || moved.contains(id);
         cluster.misled().filter(own).cloned().collect()
     }
 
-    /// Moves the broker's vote, and unregisters the broker if it is down. Returns what there is to
-    /// wait for.
+    /// Takes the next step to move the broker's quorum vote, and to unregister the broker if it is
+    /// down. Returns what is being waited for, or `None` when done.
     async fn retire(
         &mut self,
         cluster: &ClusterState,
@@ -275,7 +282,7 @@ impl<'a> Mover<'a> {
                 (format!("unregistering broker {id}"), unregistered)
             }
         };
-        // The request is a duplicate, or the broker still has replicas.
+        // These errors are not fatal: the request is a duplicate, or the broker still has replicas.
         let too_late_or_early = [
             ErrorCode::DuplicateVoter,
             ErrorCode::VoterNotFound,
@@ -314,8 +321,8 @@ impl<'a> Mover<'a> {
     }
 }
 
-/// Only the brokers know of witnesses, and of replicas that a cancelled reassignment has yet to
-/// remove.
+/// The API path for what is assigned to a broker. Unlike Kafka's APIs, it covers witnesses, and
+/// replicas that a cancelled reassignment has yet to remove.
 fn assignment_path(id: i32) -> String {
     format!("/api/brokers/{id}/assignment")
 }

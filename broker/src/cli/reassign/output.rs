@@ -1,4 +1,4 @@
-//! The plan and the result on stdout, and progress on stderr.
+//! Prints the plan and the result to stdout, and progress to stderr.
 
 use std::collections::HashMap;
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ use super::super::topic::row;
 use super::cluster_state::ClusterState;
 use super::plan::Move;
 
-/// The time between two progress lines if stderr is no terminal.
+/// The time between two progress lines if stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const STALL_TIME: Duration = Duration::from_mins(1);
 
@@ -22,7 +22,7 @@ const STALL_TIME: Duration = Duration::from_mins(1);
 pub(super) enum Outcome {
     Planned,
     Balanced,
-    /// The broker runs, and can be switched off.
+    /// The broker is drained but still running, and can be shut down.
     Drained,
     Removed,
     Cancelled,
@@ -33,7 +33,7 @@ pub(super) struct Status {
     pub moves: usize,
     pub bytes: u64,
     pub bytes_left: u64,
-    /// What the command waits for, besides copies.
+    /// What the command is waiting for, other than the copying of replicas.
     pub note: Option<String>,
 }
 
@@ -60,7 +60,7 @@ fn share(cluster: &ClusterState, moves: &[Move], broker: i32) -> Share {
     share
 }
 
-/// Each broker now and after the moves, and their sum.
+/// A table of each broker's load before and after the moves, followed by the totals of the moves.
 pub(super) fn plan_text(cluster: &ClusterState, moves: &[Move]) -> String {
     let change = |old: String, new: String| match old == new {
         true => old,
@@ -116,7 +116,8 @@ pub(super) fn moves_text(moves: &[Move]) -> String {
     }
 }
 
-/// `moves` are the planned ones for a dry run, and otherwise those that are complete.
+/// The result as JSON. `moves` are the planned moves in a dry run, and otherwise the completed
+/// ones.
 pub(super) fn json(
     outcome: Outcome,
     cluster: &ClusterState,
@@ -153,12 +154,12 @@ pub(super) fn json(
     })
 }
 
-/// Unlike `eprintln`, this does not end the command if nobody reads.
+/// Prints a line to stderr, ignoring errors such as a closed pipe.
 pub(super) fn note(text: &str) {
     let _ = writeln!(io::stderr(), "{}", printable(text));
 }
 
-/// One line that is redrawn on a terminal, and otherwise repeated now and then.
+/// A progress line, redrawn in place on a terminal and otherwise printed periodically.
 pub(super) struct Progress {
     bar: ProgressBar,
     printed_at: Option<Instant>,
@@ -196,7 +197,7 @@ impl Progress {
         } else if self.best.2.elapsed() > STALL_TIME {
             line += "; stalled, perhaps by a throttle below the produce rate or a full disk";
         }
-        // Empty partitions advance the bar too.
+        // Count each move as one extra byte, so that empty partitions advance the bar too.
         self.bar.set_length(status.bytes + status.moves as u64);
         self.bar.set_position(copied + status.moves_done as u64);
         self.say(&line);

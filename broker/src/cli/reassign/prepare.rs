@@ -15,7 +15,7 @@ use super::state::{State, Task};
 use super::throttle::{RATES, elements};
 use super::{Options, STEP_INTERVAL, is_transient};
 
-/// How long to wait for elections, as after a broker has just stopped.
+/// How long to wait for leader elections, for example after a broker has just stopped.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
 const INITIAL_VOTERS: &str = "controller.quorum.voters";
 
@@ -23,12 +23,12 @@ pub(super) struct Prepared {
     pub cluster: ClusterState,
     pub state: State,
     pub moves: Vec<Move>,
-    /// What the operator should know besides the moves.
+    /// Notes to print for the operator together with the plan.
     pub notes: Vec<String>,
 }
 
-/// Reads the cluster state, with retries. `is_settled` tells whether it is worth waiting for a
-/// later one.
+/// Reads the cluster state. Retries for up to `SETTLE_TIME_MAX` on transient errors, and until
+/// `is_settled` is true.
 pub(super) async fn cluster(
     client: &mut Client,
     is_settled: impl Fn(&ClusterState) -> bool,

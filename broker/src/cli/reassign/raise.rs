@@ -10,7 +10,7 @@ use super::cluster_state::ClusterState;
 use super::plan::{Broker, Partition, fits};
 use super::{FREE_PERCENT_MIN, admin};
 
-/// Returns the number of partitions that get more replicas.
+/// Raises the topic's replication factor. Returns the number of partitions that get more replicas.
 pub(in crate::cli) async fn raise(
     client: &mut Client,
     topic: &str,
@@ -26,7 +26,8 @@ pub(in crate::cli) async fn raise(
     Ok(targets.len())
 }
 
-/// Each new replica goes to another rack if it can, and there to the broker with the fewest.
+/// Chooses brokers for the new replicas: in another rack if possible, and then the broker with the
+/// fewest replicas.
 fn plan(
     brokers: &mut [Broker],
     mut partitions: Vec<Partition>,

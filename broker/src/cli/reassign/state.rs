@@ -1,8 +1,9 @@
-//! What an unfinished command has changed. It is stored in the brokers' dynamic defaults before
-//! each change, so that any later run can continue or undo it, and tell it from others' changes.
+//! The record of what an unfinished command has changed. It is saved in the cluster-wide dynamic
+//! configs before each change, so that a later run can continue or undo those changes, and
+//! distinguish them from other people's.
 //!
-//! A separate setting names the process that owns the state. That process writes it only once, so
-//! it cannot overwrite a takeover or a cancellation, and notices either in its next read of the
+//! A separate config identifies the process that owns the state. That process writes it only once,
+//! so it cannot overwrite a takeover or a cancellation, and detects either in its next read of the
 //! cluster state.
 
 use std::fmt;
@@ -37,11 +38,11 @@ pub(super) struct State {
     pub task: Task,
     /// The number of metadata voters at the start.
     pub voters: usize,
-    /// In bytes per second.
+    /// The throttle rate in bytes per second.
     pub throttle: Option<u64>,
     /// For each of [`RATES`], whether the command has set it.
     pub owns_rates: [bool; 2],
-    /// At most `--max-moves`.
+    /// The moves in progress, at most `--max-moves`.
     pub moves: Vec<Started>,
 }
 
@@ -94,13 +95,15 @@ impl State {
         })
     }
 
-    /// Whether the default rate at this position of [`RATES`] still has this command's value.
+    /// Whether the cluster-wide rate at index `side` of [`RATES`] still has the value that this
+    /// command set.
     pub fn owns_rate(&self, cluster: &ClusterState, side: usize) -> bool {
         let own = self.throttle.map(|rate| rate.to_string());
         self.owns_rates[side] && cluster.defaults.get(RATES[side]) == own.as_ref()
     }
 
-    /// The edits that make `owner` the process that runs the command, with a new rate if given.
+    /// Returns the config edits that make `owner` the process that runs the command, and set
+    /// `throttle` if given.
     pub fn claim(&mut self, cluster: &ClusterState, owner: &str, throttle: Option<u64>) -> Edits {
         let mut edits = vec![(REASSIGNMENT_OWNER, Edit::Set(owner.to_owned()))];
         if let Some(rate) = throttle {
@@ -139,7 +142,7 @@ impl State {
     }
 }
 
-/// Cancels those of the moves that are in progress, and lifts the throttles of all.
+/// Cancels any of `moves` that are in progress, and removes the throttles of all of them.
 pub(super) async fn revert(
     client: &mut Client,
     cluster: &ClusterState,

@@ -1,8 +1,8 @@
-//! Adds moving replicas to their topics' lists of throttled replicas (KIP-73), and takes them out
-//! again. Elements that others have listed stay.
+//! Adds moving replicas to their topics' lists of throttled replicas (KIP-73), and removes them
+//! again. Entries added by others are kept.
 //!
-//! The rates are defaults for all brokers. So they need no cleanup on a broker that is down, and
-//! never replace the rates that Kafka's tools set on single brokers.
+//! The rates are set as cluster-wide defaults. So they need no cleanup on a broker that is down,
+//! and never replace the rates that Kafka's tools set on individual brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ const LISTS: [&str; 2] = [
     "follower.replication.throttled.replicas",
 ];
 
-/// Decides which elements to add for the moves that have none yet.
+/// For each move without `throttled`, sets it to the entries that the topic's throttle lists lack.
 pub(super) async fn choose(client: &mut Client, moves: &mut [Started]) -> Result<(), ClientError> {
     for it in moves.iter_mut().filter(|it| it.throttled.is_none()) {
         it.throttled = Some(missing(it, &lists(client, &it.topic).await?));
@@ -46,7 +46,8 @@ pub(super) async fn impose(client: &mut Client, moves: &[Started]) -> Result<(),
     .await
 }
 
-/// Skips partitions that somebody else has retargeted, whose throttle may have the same elements.
+/// Removes the moves' entries from the throttle lists. Skips partitions that somebody else has
+/// since reassigned, whose throttle may use the same entries.
 pub(super) async fn lift(
     client: &mut Client,
     cluster: &ClusterState,
@@ -61,7 +62,8 @@ pub(super) async fn lift(
     edit(client, &own, without).await
 }
 
-/// `decide` gets the value of each list, and the elements that belong to the moves.
+/// Edits the throttle lists of the moves' topics. `decide` computes each edit from the list's
+/// current value and the moves' entries.
 async fn edit(
     client: &mut Client,
     moves: &[Started],
@@ -101,7 +103,8 @@ pub(super) fn elements(list: Option<&String>) -> impl Iterator<Item = &str> {
     all.map(str::trim).filter(|element| !element.is_empty())
 }
 
-/// The edit that takes elements out of a list. It leaves no empty setting behind.
+/// The edit that removes the entries `own` from a list config. Deletes the config if it would
+/// become empty.
 pub(super) fn without(list: Option<&String>, own: &[String]) -> Option<Edit> {
     let is_own = |element: &str| own.iter().any(|it| it == element);
     elements(list)

@@ -1,4 +1,4 @@
-//! `topic fields`.
+//! `topic fields`: lists the fields in a sample of a topic's records.
 
 use clap::Args;
 use streamgauge_common::message::Message;
@@ -32,7 +32,7 @@ pub(in crate::cli) async fn fields(args: &FieldsArgs) -> Result<(), CommandError
     print(&table(&rows))?;
     for warning in sample.warnings {
         let mut message = Message::warning(warning);
-        // This command is the usual remedy for records of another format.
+        // Replace a hint to run `topic fields`, since the user is already running it.
         if let Some(help) = message
             .help
             .as_mut()

@@ -73,7 +73,8 @@ pub(super) struct SqlArgs {
     reading: streamgauge_files::Options,
 }
 
-/// A statement may begin with a comment, which must not be mistaken for an option, nor the reverse.
+/// Parses the statement argument. A statement may begin with a `--` comment, so this distinguishes
+/// it from an unknown option by its whitespace.
 fn statement(text: &str) -> Result<String, &'static str> {
     match text {
         _ if text.contains(char::is_whitespace) => Ok(text.to_owned()),
@@ -123,7 +124,8 @@ impl SqlArgs {
         Writer::new(self.output.unwrap_or(default), columns, is_terminal)
     }
 
-    /// A Parquet file is binary, and is complete only with its end.
+    /// Rejects `--output parquet` where it cannot work: the file is binary, and is valid only after
+    /// the query has ended.
     fn check_output(&self) -> Result<(), CommandError> {
         let reason = match () {
             () if self.output != Some(Output::Parquet) => return Ok(()),
@@ -159,7 +161,7 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
     query(&mut session, &sql, args).await
 }
 
-/// Fails if the rows are incomplete, unless Ctrl-C has ended the query.
+/// Runs one statement and prints its output. Incomplete rows are an error, except after Ctrl-C.
 async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), CommandError> {
     if sql.len() > DECLARATION_BYTES_MAX {
         let reason = format!("a query has at most {} KiB", DECLARATION_BYTES_MAX >> 10);
@@ -205,7 +207,7 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
         ..QueryOptions::default()
     };
     let cancel = Arc::clone(&options.cancel);
-    // The second Ctrl-C does not wait for a broker that is slow to answer.
+    // The first Ctrl-C cancels the query. The second returns without waiting for a slow broker.
     let interrupts = async {
         tokio::signal::ctrl_c().await?;
         cancel.store(true, Ordering::Relaxed);
@@ -224,7 +226,7 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
     }
 }
 
-/// Prints the errors of a statement with their places.
+/// Prints the errors of an invalid statement with their positions. Converts any other error.
 fn reported(sql: &str, error: OperationError) -> CommandError {
     match error {
         OperationError::Invalid(errors) => {

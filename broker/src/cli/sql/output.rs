@@ -10,12 +10,12 @@ use streamgauge_files::output::{csv, text_of};
 
 use super::super::terminal::{printable, printable_lines};
 
-/// The header waits for so many rows, or bytes of rows, to learn the columns and their widths.
+/// Limits on the rows and bytes buffered to find the columns and their widths for the header.
 const HELD_ROWS_MAX: usize = 1_000;
 const HELD_BYTES_MAX: usize = 16 << 20;
-/// The most columns of `SELECT *`.
+/// The maximum number of columns that `SELECT *` prints.
 const COLUMNS_MAX: usize = 1_000;
-/// A longer cell does not widen its column.
+/// The maximum width of a table column. A longer cell overflows it.
 const WIDTH_MAX: usize = 60;
 const NULL: &str = "NULL";
 
@@ -35,7 +35,7 @@ pub(super) enum Output {
 pub(super) struct Writer {
     output: Output,
     is_terminal: bool,
-    /// With their widths.
+    /// The column names and their widths.
     columns: IndexMap<String, usize>,
     held: Vec<Row>,
     has_header: bool,
@@ -59,21 +59,23 @@ impl Writer {
         }
     }
 
-    /// The next rows replace all earlier ones, so a table gets a new header.
+    /// Starts a new table with its own header, for rows that replace all earlier ones.
     pub fn restart(&mut self) {
         self.has_header &= self.output != Output::Table;
     }
 
-    /// A column that could not be written.
+    /// The name of a column that was left out of the output, if any.
     pub fn omitted(&self) -> Option<&str> {
         self.omitted.as_deref()
     }
 
-    /// Returns the text to print. Unless `is_urgent`, the first rows may wait for later ones.
+    /// Formats rows and returns the text to print. Unless `is_urgent`, the first rows may be
+    /// buffered.
     pub fn write(&mut self, rows: Vec<Row>, is_urgent: bool) -> String {
         if self.output == Output::Json {
             let mut text = String::with_capacity(rows.iter().map(|row| row.json.len() + 1).sum());
-            // Each row is freed while it is in the processor's cache.
+            // Consume the rows one by one, so that each is freed while it is still in the CPU
+            // cache.
             rows.into_iter()
                 .for_each(|row| text.extend([&row.json, "\n"]));
             return self.safe(text);
@@ -87,7 +89,7 @@ impl Writer {
         }
     }
 
-    /// Returns the rows that have waited, after the header if that is due.
+    /// Formats and returns the buffered rows, preceded by the header if one is needed.
     pub fn finish(&mut self) -> String {
         let (rows, mut text) = (std::mem::take(&mut self.held), String::new());
         if self.output == Output::Table || !self.has_header {
@@ -144,7 +146,7 @@ impl Writer {
         Vec::from_iter(cells).join("  ").trim_end().to_owned() + "\n"
     }
 
-    /// A pipe gets the text as it is.
+    /// Escapes control characters if the output is a terminal. Piped output is unchanged.
     fn safe(&self, text: String) -> String {
         if self.is_terminal {
             printable_lines(&text)
@@ -158,7 +160,7 @@ fn width(text: &str) -> usize {
     printable(text).chars().count()
 }
 
-/// A JSON value in a table.
+/// Formats a JSON value as a table cell.
 fn shown(json: &str) -> Cow<'_, str> {
     match json {
         "null" => NULL.into(),

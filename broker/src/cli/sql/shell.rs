@@ -34,7 +34,7 @@ Tab completes topics, fields and keywords. Ctrl-R searches the history.
 const KEYWORDS: &str = "SELECT DISTINCT FROM WHERE GROUP ORDER HAVING LIMIT JOIN BETWEEN INTERVAL \
                         TUMBLE DESCRIBE EXPLAIN _timestamp _partition _offset _key";
 const HISTORY_MAX: usize = 1_000;
-/// How long Tab waits for the brokers.
+/// The timeout for fetching names from the brokers for tab completion.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ enum Input {
 
 impl Input {
     fn of(text: &str) -> Input {
-        // These are short, so they need no semicolon.
+        // `SHOW TABLES` and `DESCRIBE` are short, so they need no semicolon.
         let is_short = matches!(
             Inspection::parse(text),
             Some(Inspection::ShowTables | Inspection::Describe(_))
@@ -81,7 +81,7 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
     }));
     let mut history = history_file();
     if let Some(file) = &history {
-        // There is none before the first query.
+        // Ignore the error: the history file does not exist before the first query.
         drop(editor.load_history(file));
     }
     eprintln!("End a query with a semicolon. Type help for more.");
@@ -112,7 +112,7 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
     }
 }
 
-/// Creates its directory.
+/// Returns the path of the history file, and creates its directory.
 fn history_file() -> Option<PathBuf> {
     let variable = |name| {
         std::env::var_os(name)
@@ -122,21 +122,22 @@ fn history_file() -> Option<PathBuf> {
     let state =
         variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")))?;
     let directory = state.join("streamgauge");
-    // If this fails, saving the history reports it.
+    // Ignore a failure here, since it is reported when the history is saved.
     drop(std::fs::create_dir_all(&directory));
     Some(directory.join("sql_history"))
 }
 
-/// Looks up the names to complete.
+/// The line editor's helper, which looks up topic and field names for tab completion.
 struct Names {
     source: SourceArgs,
     runtime: Handle,
-    /// By topic.
+    /// The cached field names of each topic.
     fields: RefCell<HashMap<String, Vec<String>>>,
 }
 
 impl Names {
-    /// The topics, or else the fields of those that the line names.
+    /// Returns all topic names if `wants_topic`, otherwise the fields of the topics named in
+    /// `line`.
     async fn look_up(&self, line: &str, wants_topic: bool) -> Result<Vec<String>, CommandError> {
         let mut session = self.source.session().await?;
         let topics = inspect::topics(&mut session).await?;
@@ -208,7 +209,7 @@ impl Completer for Names {
         let wants_topic = ["from", "join", "table", "describe"].contains(&previous.as_str());
         let lookup =
             async { tokio::time::timeout(LOOKUP_TIME_MAX, self.look_up(line, wants_topic)).await };
-        // The next query reports a broker that does not answer.
+        // Ignore lookup errors and timeouts. The next query reports an unresponsive broker.
         let mut names = self
             .runtime
             .block_on(lookup)

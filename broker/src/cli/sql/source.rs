@@ -1,4 +1,4 @@
-//! The options that say where records come from, and how to decode them.
+//! The options for connecting to the brokers and for decoding records.
 
 use std::sync::Arc;
 

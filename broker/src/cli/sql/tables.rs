@@ -13,13 +13,13 @@ use super::super::files::OpenFile;
 
 pub(super) fn files_of(sql: &str) -> Option<FileTables> {
     let found = FileTables::find(sql)?;
-    // DESCRIBE takes a topic in single quotes too.
+    // In `DESCRIBE 'name'`, the name is a topic unless a file with that name exists.
     let is_topic = matches!(Inspection::parse(sql), Some(Inspection::Describe(name)) if !Path::new(&name).is_file());
     (!is_topic).then_some(found)
 }
 
-/// The statement without its paths, unless it may read columns that it does not name, such as the
-/// event time.
+/// Returns the statement with its file paths removed, if it reads only the columns that it names.
+/// Returns `None` if it may read others, such as the event time.
 pub(super) fn naming_its_columns(sql: &str, found: &FileTables) -> Option<String> {
     let text = String::from_iter(sql.to_lowercase().split_whitespace());
     let stars = ["select*", "distinct*", "all*", ",*", ".*", "*/"];
@@ -30,7 +30,7 @@ pub(super) fn naming_its_columns(sql: &str, found: &FileTables) -> Option<String
     names_them.then(|| paths.fold(sql.to_owned(), |sql, path| sql.replace(&path, "")))
 }
 
-/// See [`AdHoc::needs`].
+/// Returns which fields and how many records the statement reads. See [`AdHoc::needs`].
 pub(super) fn needs(found: &FileTables, zone: &str) -> Needs {
     let words = found
         .sql
@@ -46,7 +46,7 @@ pub(super) fn needs(found: &FileTables, zone: &str) -> Needs {
     statement.map(|it| it.needs()).unwrap_or_default()
 }
 
-/// Blocks. `format` and `zone` are those of the query.
+/// Reads the statement's files into local tables, with the query's `format` and `zone`. Blocks.
 pub(super) fn load(
     found: &FileTables,
     options: &Options,

@@ -1,5 +1,5 @@
-//! The controller takes a save point in each upload interval, and soon after a job has changed.
-//! An attempt that fails is dropped, and the next one extends the copies that it has made.
+//! The controller takes a save point in each upload interval, and soon after a job has changed. A
+//! failed attempt is abandoned, but the next one extends the log copies that it uploaded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,14 +35,14 @@ const CLEANUP: &str = "old save points";
 struct Coordinator {
     /// The name of the newest point.
     parent: Option<String>,
-    /// Its logs, or later ones of failed attempts.
+    /// The saved logs of the newest point, or newer ones that failed attempts have uploaded.
     logs: BTreeMap<PartitionKey, SavedLog>,
     /// The start of the last successful attempt, and all jobs at that time.
     last: Option<(Instant, Vec<SavedJob>)>,
     replaced: Replaced,
 }
 
-/// The offsets of a point, before its uploads.
+/// An attempt at a save point, with the end offsets that were recorded before its uploads.
 struct Attempt {
     id: u64,
     number: u64,
@@ -106,7 +106,8 @@ impl Coordinator {
         if let Some(name) = point.logs().find_map(|(_, log)| log.missing(&existing)) {
             return Err(format!("object {name} is missing, and is uploaded again"));
         }
-        // The image must have the point's topics. This also checks the fence.
+        // Publish the image first, since it must include the point's topics. This also checks the
+        // fence.
         if !images::publish(node, fence).await? {
             return Err(NOT_CONTROLLER.to_owned());
         }
@@ -129,7 +130,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Returns the number of the newest point.
+    /// Loads the newest point in the store as the parent. Returns its number, or 0 if there is
+    /// none.
     async fn find_parent(&mut self, node: &Node, fence: Fence<'_>) -> Result<u64, String> {
         let Some((number, name)) = point::list(fence.store, fence.epoch).await?.pop() else {
             return Ok(0);
@@ -139,7 +141,8 @@ impl Coordinator {
             match SavePoint::get(fence.store, &name).await {
                 Ok(point) => {
                     saved::note_point(node, &point);
-                    // A restore has changed the logs of an earlier epoch.
+                    // Do not reuse the copies of an earlier epoch, since a restore has changed
+                    // those logs.
                     let logs = point.logs().filter(|_| point.epoch == fence.epoch);
                     self.logs.extend(logs.map(|(key, log)| (key, log.clone())));
                 }
@@ -179,7 +182,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Waits for as long as the uploads take. After the failure of one, the others still finish.
+    /// Polls the leaders until all uploads have ended, with no timeout. If one fails, it waits for
+    /// the others before returning the error.
     async fn await_uploads(&mut self, node: &Node, attempt: &Attempt) -> Result<(), String> {
         let (mut pending, mut failure) = (attempt.noted.clone(), None);
         let (mut pause, request) = (
@@ -235,7 +239,8 @@ impl Coordinator {
             let topic_id = topic.topic.topic_id;
             let logs = (0..).zip(&topic.rounds).filter_map(|(index, round)| {
                 let log = self.logs.get(&PartitionKey { topic_id, index })?;
-                // Most partitions of the coordinators are empty, and no job has their epochs.
+                // Omit the empty partitions of coordinator topics: there are many, and no job needs
+                // their leader epochs.
                 (log.end_offset > 0 || *round != FIRST_ROUND).then(|| (index, log.clone()))
             });
             SavedTopic {
@@ -254,7 +259,8 @@ impl Coordinator {
     }
 }
 
-/// Notes the offsets, and verifies that they belong to this image.
+/// Starts an attempt: records the end offsets, and verifies that topics and jobs still match
+/// `image`.
 async fn begin(node: &Arc<Node>, image: &Image, number: u64) -> Result<Attempt, String> {
     let order = order_of(node, image.clone()).await?;
     for topic in order

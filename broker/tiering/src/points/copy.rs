@@ -1,4 +1,4 @@
-//! Uploads a snapshot of a log for a save point, as far as the point before lacks it.
+//! Uploads a snapshot of a log for a save point, reusing the objects of the previous point.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use crate::names::random_id;
 use crate::object::Object;
 use crate::throttle::Turn;
 
-/// A copy that has more objects than this, beside one for each block, is uploaded anew.
+/// A copy is uploaded again from scratch if it has more objects than this plus one for each block.
 const SMALL_OBJECTS_MAX: u64 = 64;
-/// Objects are merged up to so many blocks.
+/// The maximum size of a merged object, in blocks.
 const MERGED_BLOCKS_MAX: usize = 4;
-/// A failure loses the objects that the copy has so far, so uploads are repeated.
+/// Attempts to upload each object. A final failure loses all objects uploaded for the copy so far.
 const UPLOAD_ATTEMPTS: usize = 6;
 
 #[derive(Clone)]
@@ -33,7 +33,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// `number` is that of the point.
+    /// Uploads the log up to `end_offset` for save point `number`, extending `previous` if
+    /// possible.
     pub async fn upload(
         &self,
         shared: &Shared,
@@ -113,7 +114,8 @@ impl Snapshot {
         })
     }
 
-    /// Whether the new records make the previous copy one of this log, which is not much too large.
+    /// Whether appending the new records to the `previous` copy gives a valid copy of this log,
+    /// without far too many bytes or objects.
     fn continues(&self, previous: &SavedLog, end_offset: i64, block_bytes: u64) -> bool {
         let Some(copy) = &previous.copy else {
             return false;
@@ -132,8 +134,9 @@ impl Snapshot {
             && self.crc_before(previous.end_offset) == copy.last_crc
     }
 
-    /// How many objects stay as they are. The others are of a like size as the new records, and are
-    /// uploaded again with them. So a trickle's objects and rewrites grow with a logarithm.
+    /// Returns how many leading objects are kept unchanged. The rest are similar in size to the new
+    /// records, and are merged and uploaded with them. So with slow input, the numbers of objects
+    /// and of rewrites grow logarithmically.
     fn unmerged(&self, objects: &[CopiedObject], new_bytes: usize, bytes_max: usize) -> usize {
         let mut bytes = new_bytes as u64;
         let is_kept = |(at, object): (usize, &CopiedObject)| {
@@ -148,7 +151,7 @@ impl Snapshot {
             .map_or(0, |at| at + 1)
     }
 
-    /// May wait for the disk.
+    /// The CRC of the batch that contains `offset - 1`. May block on disk I/O.
     fn crc_before(&self, offset: i64) -> Option<u32> {
         let read = self.log.read(offset - 1, 1, offset, true).ok()?;
         Some(BatchHeader::parse(read.slices.first()?).ok()?.crc)

@@ -1,4 +1,5 @@
-//! The controller's requests to the brokers, in JSON. Each response is a `Result` with a text.
+//! The controller's save point requests to the brokers, in JSON. Each response is a `Result<T,
+//! String>`.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -15,8 +16,8 @@ pub const PARTITIONS_MAX: usize = 256;
 
 #[derive(Serialize, Deserialize)]
 pub enum Request {
-    /// Returns an `Option<Position>` for each partition. The leader takes a snapshot of a log that
-    /// is to be copied, unless the attempt has one. Another attempt ends the one before.
+    /// Returns an `Option<Position>` for each partition. The leader takes a snapshot of each log
+    /// that is to be copied, once per attempt. A new attempt id cancels the previous attempt.
     Note {
         attempt: u64,
         partitions: Vec<(Key, Keeping)>,
@@ -29,7 +30,8 @@ pub enum Request {
     },
     /// Returns the [`Outcome`]s since the last such request.
     Poll { attempt: u64 },
-    /// Returns by topic id how many partitions the broker leads whose records are all in the store.
+    /// Delivers the save progress. Returns, by topic id, how many of the partitions that the broker
+    /// leads have all their records in the store.
     Progress(Progress),
 }
 
@@ -42,13 +44,13 @@ impl From<Key> for PartitionKey {
     }
 }
 
-/// What a replica knows to be committed.
+/// A replica's leader epoch, role and committed end offset.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Position {
     pub leader_epoch: i32,
     pub is_leader: bool,
-    /// The last stable offset of a log that is copied, and otherwise the high watermark: offsets
-    /// may be committed before the transaction's other markers are.
+    /// The last stable offset if the log is copied. Otherwise the high watermark, since a
+    /// transaction's consumer offsets may be committed before its other markers are.
     pub end_offset: i64,
 }
 
@@ -57,8 +59,8 @@ pub struct Task {
     pub key: Key,
     pub keeping: Keeping,
     pub position: Position,
-    /// Too few replicas have responded to rule out a later leader, so this one must commit an
-    /// entry.
+    /// True if too few replicas responded to rule out a newer leader, so this one must prove its
+    /// leadership by committing an entry.
     pub needs_proof: bool,
     /// The copy to extend.
     pub previous: Option<SavedLog>,
@@ -66,7 +68,7 @@ pub struct Task {
 
 pub type Outcome = (Key, Result<Option<LogCopy>, String>);
 
-/// `None` if the broker does not respond.
+/// Sends a request to a broker, and returns its response, or `None` if it does not respond.
 pub async fn try_ask<T: DeserializeOwned>(
     node: &Node,
     broker: i32,

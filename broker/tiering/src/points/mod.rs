@@ -1,8 +1,8 @@
-//! Save points: states of the whole cluster that a crash could have left.
+//! Save points: consistent states of the whole cluster, each of which a crash could have left.
 //!
-//! Once in each upload interval, the controller notes the end offsets of all logs, in an [`order`]
-//! in which nothing is ahead of what it depends on. Nothing pauses for that. The leaders then
-//! upload up to these offsets, and the controller publishes the [`point`].
+//! Once in each upload interval, the controller records the end offsets of all logs, in an
+//! [`order`] that ensures that no log is ahead of those it depends on. Writes do not pause for
+//! that. The leaders then upload up to these offsets, and the controller publishes the [`point`].
 
 pub mod coordinator;
 

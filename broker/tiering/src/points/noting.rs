@@ -1,4 +1,4 @@
-//! The controller notes the end offsets of a save point, round by round.
+//! The controller collects the end offsets of a save point from the replicas, round by round.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,14 +18,15 @@ pub struct Noted {
     pub checkpoints_to: Option<i64>,
 }
 
-/// A partition in a round.
+/// A partition whose end offset is requested in a round.
 struct Wanted<'a> {
     topic: &'a OrderedTopic,
     key: Key,
     replicas: &'a [i32],
 }
 
-/// Fails if something has happened between the rounds that their order does not allow for.
+/// Collects the end offsets of all partitions, round by round. Fails if a change between rounds,
+/// such as a new leader or a starting job, could make them inconsistent.
 pub async fn note(
     node: &Node,
     order: &Order,
@@ -57,7 +58,8 @@ pub async fn note(
             all.insert(key, noted);
         }
     }
-    // A start mark is the first record of partition 0. Like a checkpoint, it depends on outputs.
+    // Fail if a job's internal topic has records, but lacked its start mark (the first record of
+    // partition 0) in the first round. Like a checkpoint, the mark depends on outputs.
     let lacks_mark = |key: &Key| {
         all.get(&Key(key.0, 0))
             .is_some_and(|it| it.checkpoints_to == Some(0))
@@ -91,7 +93,8 @@ fn rounds(order: &Order) -> BTreeMap<usize, Vec<Wanted<'_>>> {
     rounds
 }
 
-/// The position of each replica that responds, with its broker. `silent` brokers are not asked.
+/// Requests the position of every replica, and returns the responses with their broker ids. Skips
+/// the brokers in `silent`, and adds those that do not respond to it.
 async fn ask_replicas(
     node: &Node,
     round: &[Wanted<'_>],
@@ -130,8 +133,8 @@ async fn ask_replicas(
     Ok(positions)
 }
 
-/// A deposed leader lacks committed records. If all replicas have responded, one knows its
-/// successor.
+/// Returns the leader's position, or `None` if no replica leads the highest epoch. A deposed leader
+/// lacks committed records, and is ruled out only if all replicas have responded.
 fn of_leader(positions: &[(i32, Position)], replicas: usize) -> Option<Noted> {
     let &(leader, position) = positions
         .iter()

@@ -1,7 +1,8 @@
-//! Decides what a save point has, and in which order its offsets are noted. No I/O or clock.
+//! Decides which topics a save point includes, and the order in which their end offsets are
+//! recorded. No I/O or clock.
 //!
-//! Whatever depends on a record is committed after it. So the ends are noted in rounds, against the
-//! flow of data:
+//! Whatever depends on a record is committed after it. So the end offsets are recorded in rounds,
+//! against the flow of data:
 //!
 //! 1. committed offsets, alert state, and the checkpoints of jobs, which depend on outputs;
 //! 2. for each job its outputs, and then its stages from the last to the first, with the jobs
@@ -34,12 +35,13 @@ pub struct Order {
 pub struct OrderedTopic {
     pub topic: Arc<Topic>,
     pub keeping: Keeping,
-    /// By partition.
+    /// The round in which each partition's end offset is recorded, indexed by partition.
     pub rounds: Vec<usize>,
-    /// Its checkpoints are noted in the first round.
+    /// True for a job's internal topic. The end of its checkpoints is recorded in the first round.
     pub is_job_state: bool,
-    /// It must have the same ends in the last round. During a handover, the input of one version
-    /// depends on the results of the other, so no order would do.
+    /// True if the topic's end offsets must be unchanged in the last round. During a handover, the
+    /// input of one job version depends on the results of the other, so no order would be
+    /// consistent.
     pub must_stand_still: bool,
 }
 
@@ -93,7 +95,8 @@ fn is_excluded(topic: &Topic) -> bool {
     topic.configs.contains_key(BACKUP) && !is_true(&topic.configs, BACKUP)
 }
 
-/// A job is saved if its results are, if it reads a saved topic, or if a saved job reads it.
+/// Returns the jobs to save: those whose results are saved, that read a saved topic, or whose
+/// output a saved job reads.
 fn saved_jobs(image: &Image, is_saved: impl Fn(&Topic) -> bool) -> Vec<Job> {
     let saved = image.topics().filter(|it| is_saved(it));
     let mut saved = BTreeSet::from_iter(saved.map(|it| it.name.clone()));
@@ -124,11 +127,11 @@ fn saved_jobs(image: &Image, is_saved: impl Fn(&Topic) -> bool) -> Vec<Job> {
     }
 }
 
-/// Each output comes after the states of the jobs that read it.
+/// Assigns each output topic a round after those of the internal topics of the jobs that read it.
 fn rounds_of_outputs(jobs: &[Job]) -> BTreeMap<&String, usize> {
     let outputs = jobs.iter().flat_map(|it| &it.1.outputs);
     let mut rounds = BTreeMap::from_iter(outputs.map(|name| (name, FIRST_ROUND + 1)));
-    // No chain is longer than this.
+    // One pass for each job is enough, since no chain of jobs is longer.
     for _ in jobs {
         let before = rounds.clone();
         for job in jobs {

@@ -1,4 +1,5 @@
-//! A broker's part in save points: it tells its offsets, and uploads the partitions that it leads.
+//! A broker's part in save points: it reports its offsets, and uploads the partitions that it
+//! leads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::images;
 use crate::internal_topics::is_always_backed_up;
 use crate::phases::is_uploaded;
 
-/// An attempt of which the controller has not asked for so long is dropped, with its snapshots.
+/// An attempt and its snapshots are dropped after this long without a request from the controller.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const RECHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const RECHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
@@ -132,7 +133,8 @@ impl Participant {
         }
         let mut end_offset = view.high_watermark();
         if is_leader && keeping == Keeping::Copied {
-            // In this order, neither compaction nor a deletion relies on records after the end.
+            // Take the snapshot before reading the end offset, so that no compaction or deletion in
+            // the snapshot relies on records after that offset.
             let snapshot = self
                 .attempt
                 .snapshots
@@ -192,7 +194,8 @@ fn snapshot(topic: &TopicHandle, partition: &PartitionHandle) -> Snapshot {
         log: partition.view().reader().snapshot(),
         taken_ms,
         tombstones_since_ms: match config.cleanup_policy.compact {
-            // The other half is for the clocks of earlier leaders.
+            // Rely on only half of the tombstone retention, to allow for earlier leaders' clock
+            // skew.
             true => taken_ms.saturating_sub(config.delete_retention_ms / 2),
             false => i64::MIN,
         },
@@ -210,7 +213,7 @@ async fn save(
     let (topic, partition) = find(node, task.key).ok_or(NOT_LEADER)?;
     let (view, end_offset) = (partition.view(), task.position.end_offset);
     let leads = || view.is_serving() && view.leader_epoch() == task.position.leader_epoch;
-    // This entry changes nothing, and only the leader can commit it.
+    // If required, prove leadership by committing a no-op entry.
     if task.needs_proof && !(partition.delete_records(0).await.is_ok() && leads()) {
         return Err(NOT_LEADER.to_owned());
     }

@@ -5,9 +5,10 @@
 //! points/objects/NUMBER-ID              batches and their index
 //! ```
 //!
-//! A point has the number after that of the newest listed one. It names only objects of that point,
-//! and new ones with its own number. So if no point with the number N names an object with a lower
-//! number, no later point will. This holds for the points of a deposed controller too.
+//! Each point is numbered one above the newest listed point. It refers only to objects of that
+//! point, and to new ones with its own number. So if no point with the number N refers to a given
+//! object with a lower number, no later point will. This holds for the points of a deposed
+//! controller too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,9 +30,10 @@ const OBJECTS: &str = "points/objects";
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SavePoint {
     pub number: u64,
-    /// It has all that was committed before this time.
+    /// The point includes everything that was committed before this time.
     pub time_ms: i64,
-    /// The cluster that has taken it. A restore puts it into the folder of its own epoch.
+    /// The epoch of the cluster that took the point. A restore copies the point into its own
+    /// epoch's folder.
     pub epoch: Epoch,
     pub jobs: Vec<SavedJob>,
     pub topics: Vec<SavedTopic>,
@@ -42,19 +44,19 @@ pub struct SavedTopic {
     #[serde(with = "base64")]
     pub topic_id: Uuid,
     pub keeping: Keeping,
-    /// By partition. One that is absent was empty.
+    /// The saved logs, keyed by partition. A partition that is absent was empty.
     pub logs: BTreeMap<i32, SavedLog>,
 }
 
-/// Where a topic's records are.
+/// Where the records of a topic in a save point are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Keeping {
-    /// In the point's own objects. A backup could not be cut at the point, since compaction and
-    /// deletions may have passed it.
+    /// In the point's own objects. A backup could not be truncated to the point, since compaction
+    /// and deletions may have advanced past it.
     Copied,
     /// In a remote log, whose manifest reaches at least to the point.
     Archived,
-    /// Nowhere, but a saved job has offsets of the topic.
+    /// The records are not saved, but a saved job refers to offsets of the topic.
     Unsaved,
 }
 
@@ -62,7 +64,8 @@ pub enum Keeping {
 pub struct SavedLog {
     pub leader_epoch: i32,
     pub end_offset: i64,
-    /// In the internal topic of a job: later checkpoints may count outputs that the point lacks.
+    /// For a job's internal topic: the offset at which the usable checkpoints end. Later
+    /// checkpoints may cover outputs that the point lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoints_to: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,22 +75,23 @@ pub struct SavedLog {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LogCopy {
     pub start_offset: i64,
-    /// By the leader's clock. Later records were appended after this time.
+    /// When the snapshot was taken, by the leader's clock. Records after the copy were appended
+    /// later.
     pub taken_ms: i64,
-    /// That of the last batch, by which a leader verifies that its log continues the copy.
+    /// The CRC of the last batch, with which a leader verifies that its log continues the copy.
     pub last_crc: Option<u32>,
     pub objects: Vec<CopiedObject>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedObject {
-    /// That of the first point to name it.
+    /// The number of the first save point that refers to this object.
     pub number: u64,
     pub id: u64,
     pub end_offset: i64,
     pub bytes: u64,
     pub index_bytes: u32,
-    /// Its records were appended after this time.
+    /// All records in this object were appended after this time.
     pub since_ms: i64,
 }
 
@@ -108,7 +112,7 @@ impl SavedLog {
             .map_or(self.end_offset, |it| it.start_offset)
     }
 
-    /// The first of its objects that is not among the `existing` ones.
+    /// The name of this log's first object that is not in `existing`, if any.
     pub fn missing(&self, existing: &BTreeSet<String>) -> Option<String> {
         self.objects()
             .map(CopiedObject::name)
@@ -131,7 +135,7 @@ impl SavePoint {
         serde_json::from_slice(&body).map_err(|_| document::damaged(name))
     }
 
-    /// Returns the name.
+    /// Uploads the save point, and returns the name of its object.
     pub async fn put(&self, fence: Fence<'_>) -> Result<String, String> {
         let body = serde_json::to_vec(self).map_err(|error| error.to_string())?;
         let prefix = format!(
@@ -167,8 +171,8 @@ pub async fn list_all(store: &dyn Store) -> Result<BTreeSet<String>, String> {
     store.list(FOLDER).await.map(BTreeSet::from_iter)
 }
 
-/// Keeps the points with the last two numbers, those that were replaced lately, and their objects.
-/// `all` is any earlier result of [`list_all`].
+/// Deletes old points and their objects. Keeps the points with the last two numbers, and those
+/// replaced within `delay_ms`. `all` is any earlier result of [`list_all`].
 pub async fn delete_old(
     fence: Fence<'_>,
     mut all: BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! The controller tells all brokers up to when each topic and the cluster are saved.
+//! The controller broadcasts the times up to which each topic and the cluster are saved.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::images;
 use crate::internal_topics::is_always_backed_up;
 use crate::phases::is_uploaded;
 
-/// Needs no store, so that it also reports one that hangs or is not configured.
+/// Broadcasts the progress periodically while this broker is the controller. It does not access the
+/// store, so it can also report a store that hangs or is not configured.
 pub async fn run(node: Arc<Node>, shared: Arc<Shared>) {
     let config = node.config.remote();
     loop {
@@ -38,7 +39,8 @@ pub async fn run(node: Arc<Node>, shared: Arc<Shared>) {
     }
 }
 
-/// `None` unless this broker is the controller of a cluster that has save points.
+/// The cluster's epoch, or `None` unless this broker is the controller of a cluster with save
+/// points.
 pub fn coordinated_epoch(node: &Node) -> Option<Epoch> {
     images::epoch_of(node).filter(|_| node.controller.is_active())
 }
@@ -57,8 +59,9 @@ pub fn note_point(node: &Node, point: &SavePoint) {
     }
 }
 
-/// Sends the progress. A topic that a restore does not cut at the save point is saved up to now, if
-/// the store has its metadata and all its records.
+/// Sends the progress to all brokers, and updates it from their responses. A topic that a restore
+/// does not truncate at the save point counts as saved up to now if the store has its metadata and
+/// all its records.
 pub async fn exchange(node: &Node, shared: &Shared) {
     let (time_ms, request) = (clock::now_ms(), Request::Progress(progress(node).clone()));
     let mut brokers = node.controller.read(|image| image.broker_ids());

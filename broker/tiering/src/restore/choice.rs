@@ -1,4 +1,4 @@
-//! What a restore takes from a cluster's folder. This only reads.
+//! Chooses the image and the manifests to restore from a cluster's folder. Does not write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -22,7 +22,7 @@ const EARLIER_MANIFESTS_MAX: usize = 64;
 
 pub struct Choice {
     pub image: Image,
-    /// The other partitions come back empty.
+    /// The partitions that have records to restore. All others are restored empty.
     pub partitions: BTreeMap<PartitionKey, Chosen>,
     /// The partitions that have a manifest, and that the image lacks. They are not restored.
     pub unknown: BTreeSet<PartitionKey>,
@@ -30,17 +30,21 @@ pub struct Choice {
 
 #[derive(Debug, Clone)]
 pub struct Chosen {
-    /// Its extents have all records from its start offset to its end offset. It has no tail.
+    /// The manifest to restore. Its extents cover its offset range without gaps, and it has no
+    /// tail.
     pub manifest: Manifest,
-    /// The objects that the store has lost. The manifest was shortened so as not to need them.
+    /// The names of the objects that the store has lost. `manifest` is shortened to exclude them.
     pub missing: Vec<String>,
-    /// All objects that exist. Readers skip the offsets of the others, as in a compacted log.
+    /// The remote log with every object that exists. Readers skip the offsets of missing objects,
+    /// as in a compacted log.
     pub with_gaps: RemoteLog,
-    /// The newest manifest, if the store lacks its last objects and has all of an earlier one.
+    /// The name of the newest manifest, if it was skipped for a complete earlier one because its
+    /// last objects are missing.
     pub skipped: Option<String>,
 }
 
-/// Takes the newest image and manifests of the last active epoch. `None` if there is no such epoch.
+/// Chooses the newest image and manifests of the last active epoch. `None` if there is no such
+/// epoch.
 pub async fn choose(store: &dyn Store) -> Result<Option<Choice>, String> {
     let Some(epoch) = Markers::list(store).await?.last_active() else {
         return Ok(None);
@@ -96,7 +100,7 @@ async fn with_manifests(
     Ok(keys)
 }
 
-/// `None` if the epoch has no records of the partition.
+/// Chooses the manifest to restore for a partition. `None` if the epoch has no records of it.
 pub async fn choose_partition(
     store: &dyn Store,
     epoch: Epoch,
@@ -111,7 +115,8 @@ pub async fn choose_partition(
     let Some(chosen) = examine(store, key, &newest.name).await? else {
         return Ok(None);
     };
-    // A copy of a live store may have manifests that are newer than its objects.
+    // If objects are missing, try earlier manifests, since a copy of a live store may have
+    // manifests that are newer than its objects.
     let has_to = chosen
         .with_gaps
         .extents
@@ -186,7 +191,7 @@ async fn examine(
     }))
 }
 
-/// Removes an object and all later ones.
+/// Truncates `remote` by removing the extent `first` and all later ones.
 pub async fn cut_before(
     store: &dyn Store,
     folder: Folder,
@@ -197,7 +202,8 @@ pub async fn cut_before(
     remove(store, folder, remote, first.base_offset..i64::MAX).await
 }
 
-/// Removes the extents within these offsets. A page that has some of them gives way to its others.
+/// Removes the extents within `offsets` from `remote`. A page that partly overlaps them is replaced
+/// by its remaining children.
 async fn remove(
     store: &dyn Store,
     folder: Folder,

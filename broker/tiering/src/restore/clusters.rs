@@ -16,7 +16,7 @@ use crate::epochs::Markers;
 use crate::store::{ConfiguredStore, Store};
 use crate::{heartbeat, images};
 
-/// The root of a file system has this folder, which only its administrator may list.
+/// A folder at the root of a file system. It is skipped, since only the administrator may list it.
 const LOST_AND_FOUND: &str = "lost+found";
 const NAMED_CLUSTERS_MAX: usize = 10;
 
@@ -35,7 +35,8 @@ pub async fn find_cluster(config: &BrokerConfig) -> Result<String, String> {
         }
         let store = store_of(&id);
         if let Some(epoch) = Markers::list(&store).await?.last_active() {
-            // An image that cannot be read is noticed before any cluster is fenced.
+            // Load the image here, so that an unreadable one is detected before any cluster is
+            // fenced.
             let topics = images::load(&store, epoch).await?.topics().count();
             found.push((id, topics, epoch));
         }
@@ -84,8 +85,9 @@ async fn check_has_stopped(store: &dyn Store, epoch: Epoch) -> Result<(), String
     }
 }
 
-/// Warns once if this broker controls a new cluster beside others, since a restore may have been
-/// meant. A cluster is new if it was not restored, and has only internal topics at this call.
+/// Warns once if this broker is the controller of a new cluster and the store holds other clusters,
+/// since the operator may have intended a restore. A cluster is new if it was not restored, and has
+/// only internal topics at this call.
 pub(crate) fn warn_of_other_clusters(node: Arc<Node>) -> impl Future<Output = ()> {
     let (own, is_new) = node.controller.read(|image| {
         let is_empty = image.topics().all(|topic| topic.name.starts_with('_'));
@@ -98,7 +100,8 @@ pub(crate) fn warn_of_other_clusters(node: Arc<Node>) -> impl Future<Output = ()
         }
         let interval = node.config.remote().task_interval;
         let others = loop {
-            // The task that publishes the metadata reports a failing store.
+            // Retry errors silently, since the task that publishes the metadata reports a failing
+            // store.
             if node.controller.is_active()
                 && let Ok(others) = other_clusters(&node, &own).await
             {
@@ -125,7 +128,7 @@ async fn other_clusters(node: &Node, own: &str) -> Result<Vec<String>, String> {
         if id == own || others.len() == NAMED_CLUSTERS_MAX {
             continue;
         }
-        // A folder of somebody else may be unreadable.
+        // Ignore errors, since a folder that belongs to someone else may be unreadable.
         let markers = Markers::list(&store_of(&id)).await;
         if markers.is_ok_and(|it| it.last_active().is_some()) {
             others.push(id);

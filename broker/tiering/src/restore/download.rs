@@ -14,18 +14,18 @@ use crate::object::Index;
 use crate::store::Store;
 use crate::store_check::load_page;
 
-/// The marker of a transaction may lie after the last object. So aborted batches lose their
-/// records, and the others count as written outside of a transaction.
+/// A sequential reader that resolves transactions, since a marker may lie after the last object.
+/// Aborted batches are emptied, and the other transactional batches become non-transactional.
 pub struct Download<'a> {
     store: &'a dyn Store,
     folder: Folder,
     start_offset: i64,
-    /// The next one is the last.
+    /// The unread extents, in reverse order.
     extents: Vec<Extent>,
 }
 
 impl<'a> Download<'a> {
-    /// Leaves out the tail, which a chosen manifest does not have.
+    /// Starts reading `remote`. Ignores its tail, since a chosen manifest has none.
     pub fn new(store: &'a dyn Store, key: PartitionKey, remote: &RemoteLog) -> Self {
         Self {
             store,
@@ -35,7 +35,7 @@ impl<'a> Download<'a> {
         }
     }
 
-    /// The first batch may begin before the start offset.
+    /// Returns the batches of the next object. The first batch may begin before the start offset.
     pub async fn next_object(&mut self) -> Result<Option<Vec<Bytes>>, String> {
         while let Some(extent) = self.extents.pop() {
             if extent.end_offset <= self.start_offset {
@@ -60,7 +60,7 @@ impl<'a> Download<'a> {
     }
 }
 
-/// The batches of an object that end after `start_offset`.
+/// Downloads an object, and returns its batches that end after `start_offset`.
 pub async fn read_object(
     store: &dyn Store,
     name: &str,
@@ -72,7 +72,7 @@ pub async fn read_object(
     batches_of(&content.into(), batch_bytes, start_offset).ok_or_else(|| document::damaged(name))
 }
 
-/// `None` if the object is damaged.
+/// Verifies an object, and returns its batches with transactions resolved. `None` if it is corrupt.
 fn batches_of(content: &Bytes, batch_bytes: u64, start_offset: i64) -> Option<Vec<Bytes>> {
     let index = Index::decode(content.get(usize::try_from(batch_bytes).ok()?..)?)?;
     let aborted = index.aborted.iter();
@@ -106,7 +106,8 @@ fn batches_of(content: &Bytes, batch_bytes: u64, start_offset: i64) -> Option<Ve
     Some(batches)
 }
 
-/// An empty batch without a producer or a time. Jobs take any other for the work of compaction.
+/// An empty batch that replaces an aborted one. It has no producer or timestamp, since jobs treat
+/// any other empty batch as the result of compaction.
 pub fn padding(header: &BatchHeader) -> Option<Bytes> {
     let header = BatchHeader {
         producer_id: -1,

@@ -1,5 +1,5 @@
-//! A drill is a restore whose writes go to a directory of its own. The original cluster never sees
-//! its epoch, and goes on uploading and deleting.
+//! A drill is a restore whose writes go to a separate directory. The original cluster never sees
+//! the drill's epoch, and continues to upload and delete.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,7 +20,8 @@ use crate::store::{Store, drill_store};
 
 const CHOICE_ATTEMPTS: usize = 10;
 
-/// The objects of an earlier drill would be restored instead of the original's.
+/// Creates the drill's directory, and checks that it is outside the store and empty. Objects of an
+/// earlier drill would be restored instead of the original's.
 pub(super) async fn prepare(config: &BrokerConfig, directory: PathBuf) -> Result<(), String> {
     let store = config.remote().store;
     let preparing = blocking::run(move || {
@@ -41,7 +42,8 @@ pub(super) async fn prepare(config: &BrokerConfig, directory: PathBuf) -> Result
     preparing.await.map_err(|error| error.to_string())?
 }
 
-/// Fails if the setting would divert the uploads of a real cluster.
+/// Fails if a drill directory is set for a cluster that did not start as a drill in it, since the
+/// setting would divert that cluster's uploads.
 pub async fn check_is_drill(node: &Node) -> Result<(), String> {
     let (id, epoch) = node
         .controller
@@ -63,8 +65,8 @@ pub async fn check_is_drill(node: &Node) -> Result<(), String> {
     }
 }
 
-/// Copies the tail of each partition, which the original's next upload replaces. A partition whose
-/// objects are gone already is chosen again.
+/// Copies each partition's tail into the drill's directory, since the original cluster's next
+/// upload replaces it. If a partition's objects are already gone, its manifest is chosen again.
 pub(super) async fn copy_tails(store: &dyn Store, choice: &mut Choice) -> Result<(), String> {
     let Some(epoch) = Markers::list(store).await?.last_active() else {
         return Ok(());

@@ -1,7 +1,7 @@
 //! Writes the log with which a restored replica starts.
 //!
-//! Raft takes entries with the same index and term for the same. So the entries depend only on the
-//! plan and the objects, and are alike on all replicas.
+//! Raft assumes that entries with the same index and term are identical. So the entries depend only
+//! on the plan and the objects, and are the same on all replicas.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -30,8 +30,8 @@ use crate::phases;
 use crate::points::point::SavedLog;
 use crate::store::Store;
 
-/// Clients ignore a leader with a lower epoch than they have seen, and the lost cluster may have
-/// had elections after its last manifest.
+/// How far a restore raises the leader epoch. The lost cluster may have had elections after its
+/// last manifest, and clients ignore a leader with a lower epoch than they have seen.
 const SKIPPED_EPOCHS: i32 = 1_000;
 const REWRITTEN_BATCH_BYTES: usize = 64 << 10;
 
@@ -41,18 +41,18 @@ type Failure = Box<dyn Error + Send + Sync>;
 pub struct Seed {
     pub key: PartitionKey,
     pub manifest: Manifest,
-    /// The log at a save point. It takes the place of the manifest's records.
+    /// The log at a save point. If set, it is restored instead of the manifest's records.
     pub saved: Option<SavedLog>,
     pub rewrite: Option<(Rewrite, Arc<Restored>)>,
     pub disk: Arc<dyn Disk>,
-    /// Must not exist.
+    /// The directory for the new log, which must not exist yet.
     pub directory: PathBuf,
     pub config: LogConfig,
     pub now_ms: i64,
 }
 
 impl Seed {
-    /// The log is durable when this succeeds. That of a tiered partition has no local records.
+    /// Writes the replica's log durably. The log of a tiered partition gets no local records.
     pub async fn write(self, store: &dyn Store) -> Result<(), String> {
         let is_backup = self.manifest.remote.phase == Phase::Backup;
         let mut download = Download::new(store, self.key, &self.manifest.remote);
@@ -76,7 +76,7 @@ impl Seed {
                     ..writer.seed.manifest.remote.clone()
                 };
                 let mut later = Download::new(store, writer.seed.key, &later);
-                // The restore does not need these objects.
+                // Ignore download errors, since these objects are read only for warnings.
                 while let Ok(Some(batches)) = later.next_object().await {
                     writer = blocking(move || writer.warn_of_new_groups(batches).map(|()| writer))
                         .await?;
@@ -111,7 +111,7 @@ pub async fn blocking<T: Send + 'static>(
 
 struct Writer {
     seed: Seed,
-    /// `None` until the offset of its first batch is known.
+    /// The log being written. `None` until the offset of its first batch is known.
     log: Option<Log>,
     term: Term,
     /// If the topic is rewritten: the offset, the timestamp and the last value of each key.
@@ -148,8 +148,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes batches after the save point. Their offsets may be ahead of a lost output, and where
-    /// such a group began is unknown, so the operator must decide.
+    /// Warns about groups that have offsets only in `batches`, which follow the save point. Those
+    /// offsets may be ahead of a lost output, and the group's starting position is unknown, so the
+    /// operator must choose one.
     fn warn_of_new_groups(&mut self, batches: Vec<Bytes>) -> Result<(), Failure> {
         let restored = std::mem::take(&mut self.values);
         self.take(batches)?;
@@ -201,7 +202,7 @@ impl Writer {
         if let Some((rewrite, restored)) = &rewrite {
             self.append_values(*rewrite, restored)?;
         }
-        // A backup with other records than the log is uploaded anew.
+        // Start a new backup if the restored log may have other records than the old backup.
         let remote = match rewrite.is_some() || self.seed.saved.is_some() {
             true => phases::begin(&old, old.phase, start, self.log()?.next_offset(), now_ms),
             false => old,
@@ -218,7 +219,8 @@ impl Writer {
             synced_ms: 0,
             ..remote
         })?;
-        // No producer of the lost cluster goes on, so recovery need not read the batches.
+        // Write an empty producer snapshot, so that recovery need not read the batches. No producer
+        // of the lost cluster continues.
         log.write_producer_snapshot(&ProducerState::new(), end)?;
         log.close()?;
         Ok(self.seed.disk.sync_dir(&self.seed.directory)?)
@@ -247,7 +249,8 @@ impl Writer {
         if self.log.is_some() {
             return Ok(());
         }
-        // An empty replica that comes later is behind this start, and so gets the remote log.
+        // Start one index after a new partition's log, so that an empty replica that is added later
+        // is behind, and receives the remote log in a snapshot.
         let start = LogStart {
             index: LogStart::of_new_partition().index.next(),
             term: self.term,
@@ -269,7 +272,7 @@ impl Writer {
         self.term = self.term.max(Term::from_leader_epoch(leader_epoch));
     }
 
-    /// Fills the offsets that compaction has freed with gaps.
+    /// Advances the log to `offset` with gap frames, in place of records that compaction removed.
     fn skip_to(&mut self, offset: i64) -> Result<(), Failure> {
         loop {
             let from = self.log()?.next_offset();

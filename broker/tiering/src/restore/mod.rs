@@ -1,4 +1,4 @@
-//! Gives a new cluster the metadata and the records that a lost one has left in the store.
+//! Restores the metadata and the records of a lost cluster from the store into a new cluster.
 //!
 //! 1. The controller claims a new epoch, which fences the lost cluster.
 //! 2. It [`choose`]s what to restore, rewinds that to a save point, and commits the name of a plan.
@@ -6,7 +6,7 @@
 //!    ready.
 //! 4. The controller creates the topics, whose replicas find their logs in place.
 //!
-//! Each step can be taken again, and the metadata log says which one is next.
+//! Each step can be repeated, and the metadata log records which one is next.
 
 mod steps;
 

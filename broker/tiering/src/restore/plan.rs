@@ -42,7 +42,7 @@ pub struct Plan {
     /// The brokers that get replicas.
     pub brokers: Vec<i32>,
     pub records: Vec<MetadataRecord>,
-    /// Each with the name of its topic.
+    /// Warnings for the operator, as pairs of topic name and text.
     warnings: Vec<(String, String)>,
     pub lacks_objects: bool,
     #[serde(default)]
@@ -50,13 +50,14 @@ pub struct Plan {
     /// The logs that are restored from the point, by their folders.
     #[serde(default)]
     logs: BTreeMap<String, SavedLog>,
-    /// Each partition whose replicas get a log has one.
+    /// A manifest for each partition whose replicas get a restored log.
     #[serde(skip)]
     pub manifests: BTreeMap<PartitionKey, Manifest>,
 }
 
 impl Plan {
-    /// `cluster` is the image of the new cluster.
+    /// Builds the plan from the chosen and rewound state. `cluster` is the image of the new
+    /// cluster.
     pub fn new(
         choice: Choice,
         rewound: Rewound,
@@ -148,7 +149,8 @@ impl Plan {
         self.manifests.insert(key, chosen.manifest);
     }
 
-    /// Brokers without the lost ones' default would delete the backups.
+    /// Enables the backup config on topics that have backups, unless the new brokers back up all
+    /// topics by default. Otherwise they would delete those backups.
     fn keep_backups(
         &mut self,
         partitions: &BTreeMap<PartitionKey, Chosen>,
@@ -188,7 +190,7 @@ impl Plan {
         Some(saved.unwrap_or(remote.start_offset..remote.end_offset))
     }
 
-    /// Keeps retention and resumed jobs from destroying what is restored.
+    /// Adjusts topic configs, so that retention and resumed jobs do not destroy restored records.
     fn protect_records(
         &mut self,
         lost: &Image,
@@ -269,7 +271,7 @@ impl Plan {
         }
     }
 
-    /// Logs what each partition reaches to.
+    /// Logs the restored offset range of each partition, and the plan's warnings.
     pub fn report(&self, restored: &Restored) {
         if let Some(point) = &self.point {
             let (time, jobs) = (timestamp_text(point.time_ms), point.jobs.len());
@@ -305,7 +307,8 @@ impl Plan {
         }
         for (partition, manifest) in manifests.into_iter().enumerate() {
             let Some((Manifest { remote, .. }, offsets)) = manifest else {
-                // Most partitions of the groups' topic never have a record.
+                // Do not warn for internal topics: most partitions of `__consumer_offsets` are
+                // always empty.
                 if !is_always_backed_up(name) {
                     logging::warn!(topic = %name, partition, "the partition comes back empty");
                 }
@@ -371,8 +374,9 @@ fn restored_topics(
     restored
 }
 
-/// An export of a promoted mirror begins at these offsets, and would skip new records below them.
-/// Returns true if they now differ from the source's end offsets, as after a forced promotion.
+/// Clamps a promoted mirror's saved end offsets to the restored ends, since its export starts at
+/// them and would skip new records below them. Returns true if they now differ from the source's
+/// end offsets, as after a forced promotion.
 fn clamp_promotion(state: &mut MirrorState, end_of: impl Fn(i32) -> i64) -> bool {
     let MirrorState::Promoted {
         source_ends: Some(ends),

@@ -1,5 +1,5 @@
-//! Sets the state of jobs, their outputs and the coordinators' topics back to a save point. All
-//! other topics keep what they have.
+//! Rewinds the state of jobs, their outputs and the coordinators' topics to a save point. All other
+//! topics keep their records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,29 +31,31 @@ const STATE_LOST: &str = "the job cannot go on from the save point, since the st
 
 #[derive(Default)]
 pub struct Rewound {
-    /// It has only the jobs that go on.
+    /// The chosen save point, with only the jobs that can resume from it.
     pub point: Option<SavePoint>,
     /// The logs that are restored from the point instead of a manifest.
     pub logs: BTreeMap<PartitionKey, SavedLog>,
     /// The topics that lack records which they had at the point.
     pub incomplete: BTreeSet<Uuid>,
-    /// Objects are missing, or the store has much later records than the restore takes.
+    /// True if the store must be put on hold: objects are missing, or it has much later records
+    /// than the restore keeps.
     pub needs_hold: bool,
-    /// Each with the name of its topic.
+    /// Warnings for the operator, as pairs of topic name and text.
     pub warnings: Vec<(String, String)>,
 }
 
-/// What a partition's end is to be.
+/// Where a restored partition must end, relative to the save point.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     AtPoint,
-    /// A job has read it up to there, and would skip new records with those offsets.
+    /// At or after the point. A job has read up to there, and would skip new records at lower
+    /// offsets.
     NotBeforePoint,
     Any,
 }
 
-/// The last points of an epoch, the newest first. Call this before the manifests are read, so that
-/// these reach as far in a store that is still written.
+/// Loads the latest save points of an epoch, the newest first. Call this before reading the
+/// manifests, so that they reach the points' offsets even if the store is still being written.
 pub async fn candidates(store: &dyn Store, epoch: Epoch) -> Result<Vec<SavePoint>, String> {
     let mut points = Vec::new();
     for (_, name) in point::list(store, epoch)
@@ -73,8 +75,9 @@ pub async fn candidates(store: &dyn Store, epoch: Epoch) -> Result<Vec<SavePoint
     Ok(points)
 }
 
-/// Takes the newest of the points that lack the fewest topics. It puts the store on hold if it
-/// drops records that were uploaded more than `stale_after_ms` after that point.
+/// Rewinds `choice` to the newest of the points with the fewest incomplete topics. Sets
+/// `needs_hold` if that drops records that were uploaded more than `stale_after_ms` after the
+/// point.
 pub async fn rewind(
     store: &dyn Store,
     choice: &mut Choice,
@@ -180,8 +183,8 @@ fn incomplete_topics(
     incomplete.map(|it| it.topic_id).collect()
 }
 
-/// A job goes on if it still exists, its state and results are whole, and the jobs that it reads go
-/// on too: those would otherwise write their results again.
+/// Returns the jobs that can resume. Such a job still exists, its state and results are complete,
+/// and the jobs that it reads resume too, since they would otherwise write their results again.
 fn continuing_jobs(
     mut jobs: Vec<SavedJob>,
     choice: &Choice,
@@ -215,7 +218,7 @@ fn continuing_jobs(
     jobs
 }
 
-/// The topics that are restored.
+/// Returns each topic to restore, with the rule for where it must end.
 fn ends(choice: &Choice, jobs: &[(SavedJob, JobTopics)]) -> Vec<(Topic, End)> {
     let outputs = BTreeSet::from_iter(jobs.iter().flat_map(|it| &it.1.outputs));
     let sources = BTreeSet::from_iter(jobs.iter().flat_map(|it| &it.1.sources));
@@ -224,7 +227,8 @@ fn ends(choice: &Choice, jobs: &[(SavedJob, JobTopics)]) -> Vec<(Topic, End)> {
         .topics()
         .filter(|it| job_of(&it.name).is_none());
     let topics = topics.map(|topic| {
-        // A link copies the lost records to the same offsets.
+        // A mirror may end before the point, since its link copies the lost records to the same
+        // offsets.
         let is_mirror = choice.image.mirror_link(topic.topic_id).is_some();
         let end = match &topic.name {
             name if outputs.contains(name) => End::AtPoint,
@@ -240,8 +244,8 @@ fn ends(choice: &Choice, jobs: &[(SavedJob, JobTopics)]) -> Vec<(Topic, End)> {
 }
 
 impl Rewound {
-    /// Restores a partition from the point's objects, unless its manifest is better. Returns a
-    /// warning.
+    /// Restores a partition from the point's copy, unless its manifest is the better source.
+    /// Returns a warning if an object of the copy is missing.
     fn take_copy(
         &mut self,
         choice: &mut Choice,
@@ -261,7 +265,8 @@ impl Rewound {
                 Some(chosen) if chosen.manifest.remote.phase == Phase::Backup => {
                     chosen.missing.clear()
                 }
-                // A topic that was tiered after the point begins with that again.
+                // If the topic was tiered after the point, drop its manifest, so that tiering
+                // restarts.
                 _ => drop(choice.partitions.remove(&key)),
             }
             if let Some(copy) = &mut log.copy {
@@ -277,7 +282,8 @@ impl Rewound {
         })
     }
 
-    /// Moves the end of a partition that the point has no copy of. Returns a warning.
+    /// Adjusts the end offset of a partition that has no copy in the point, as `end` requires.
+    /// Returns a warning if records before the point are missing.
     async fn align(
         &mut self,
         store: &dyn Store,
@@ -314,8 +320,8 @@ impl Rewound {
     }
 }
 
-/// Ends a remote log at an offset between two batches. The object there is replaced by its first
-/// part.
+/// Truncates a remote log at `end_offset`, which must be a batch boundary. The object that contains
+/// it is replaced by a new one with only the earlier batches.
 pub async fn cut(
     store: &dyn Store,
     key: PartitionKey,

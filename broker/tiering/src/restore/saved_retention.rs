@@ -12,16 +12,17 @@ use crate::heartbeat::{Heartbeat, RETENTION_CONFIGS};
 
 const POLICY: &str = "cleanup.policy";
 
-/// The defaults of topics in the lost cluster.
+/// The default retention settings of topics in the lost cluster.
 pub struct SavedRetention {
-    /// By topic config. One that the store does not tell is absent.
+    /// The lost cluster's defaults, keyed by topic config name. Absent if the store has no value.
     lost: ConfigMap,
-    /// Those of them that a new broker may lack.
+    /// The entries of `lost` for which a new broker may have a different default.
     differing: ConfigMap,
 }
 
 impl SavedRetention {
-    /// `own` has the settings of the new controller.
+    /// Derives the lost cluster's defaults from its image and heartbeats. `own` has the settings of
+    /// the new controller.
     pub fn new(image: &Image, heartbeats: &[Heartbeat], own: &StaticSettings) -> Self {
         let mut brokers = Vec::new();
         for broker in image.brokers() {
@@ -30,7 +31,7 @@ impl SavedRetention {
             brokers.extend(of_broker.map(|it| (broker.node_id, settings_of(&it.settings))));
         }
         let (none, no_overrides) = (StaticSettings::default(), ConfigMap::new());
-        // The dynamic settings of all brokers are restored.
+        // The config layers after the restore, which keeps the cluster-wide dynamic defaults.
         let restored = |fixed| BrokerLayers {
             dynamic_default: image.broker_overrides(None).unwrap_or(&no_overrides),
             ..BrokerLayers::of_static(fixed)
@@ -60,7 +61,7 @@ impl SavedRetention {
         SavedRetention { lost, differing }
     }
 
-    /// An unknown policy counts as the default.
+    /// Whether the topic was compacted in the lost cluster. An unknown policy counts as `delete`.
     pub fn was_compacted(&self, topic: &Topic) -> bool {
         let policy = topic.configs.get(POLICY).or(self.lost.get(POLICY));
         policy.is_some_and(|it| CleanupPolicy::parse(it).compact)
@@ -77,13 +78,15 @@ impl SavedRetention {
         })
     }
 
-    /// Switches off the deletions whose settings are unknown, and returns a warning.
+    /// Disables retention for a topic where the lost cluster's settings are unknown. Returns a
+    /// warning if it changed any config.
     pub fn suspend_unknown(&self, topic: &str, configs: &mut ConfigMap) -> Option<String> {
         let policy = configs.get(POLICY).or(self.lost.get(POLICY));
         if policy.is_some_and(|it| !CleanupPolicy::parse(it).delete) {
             return None;
         }
-        // A tiered topic cannot have been compacted, and needs `delete` for its local retention.
+        // Leave a tiered topic's policy: it cannot have been compacted, and local retention needs
+        // `delete`.
         let is_tiered = is_true(configs, "remote.storage.enable");
         let mut limits = vec![("retention.ms", "-1"), ("retention.bytes", "-1")];
         limits.extend((!is_tiered).then_some((POLICY, "")));
@@ -108,7 +111,7 @@ impl SavedRetention {
     }
 }
 
-/// Returns those that were added, as `name=value`.
+/// Adds the entries of `more` that `configs` lacks, and returns them as `name=value`.
 fn add_missing(
     configs: &mut ConfigMap,
     more: impl IntoIterator<Item = (String, String)>,
@@ -123,7 +126,7 @@ fn add_missing(
     added
 }
 
-/// If the brokers differed, the value that deletes least counts.
+/// Ranks a retention setting: higher values delete less. If the brokers differed, the highest wins.
 fn leniency(value: &ConfigValue) -> u64 {
     let policy = CleanupPolicy::parse(&value.to_string());
     let of_policy = 2 * u64::from(!policy.delete) + u64::from(!policy.compact);
@@ -136,7 +139,7 @@ fn settings_of(saved: &ConfigMap) -> StaticSettings {
     let mut settings = StaticSettings::default();
     for (name, text) in saved {
         if let Some(definition) = broker_definition(name) {
-            // The broker that has saved the value has validated it.
+            // Ignore errors, since the broker that saved the value had validated it.
             let _ = settings.set(definition, text, Origin::Program);
         }
     }

@@ -37,11 +37,11 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The metadata records are written in batches of about this size.
 const BATCH_BYTES: usize = 512 << 10;
-/// A log is written here, and gets its name when it is complete.
+/// The directory in which a log is written. It is renamed when the log is complete.
 const TEMPORARY_DIRECTORY: &str = "restore.tmp";
 
-/// Returns once the cluster is not being restored. This broker must have registered.
-/// `store` takes the place of the configured one.
+/// Runs this broker's part of a restore, if one is in progress, and returns when the restore ends.
+/// The broker must have registered. `store` overrides the configured store.
 pub async fn run(node: &Node, disk: &Arc<dyn Disk>, store: Option<&dyn Store>) {
     let claim_of = || node.controller.read(|image| image.store_claim().clone());
     if claim_of().restore.is_none() {
@@ -75,13 +75,14 @@ pub async fn run(node: &Node, disk: &Arc<dyn Disk>, store: Option<&dyn Store>) {
             () = sleep(pause) => {}
         }
     }
-    // The replicas of the last topics may still be opening.
+    // Wait until all metadata is applied, since the replicas of the last topics may still be
+    // opening.
     let high_watermark = node.controller.log().view().high_watermark();
     node.controller.wait_applied(high_watermark).await;
     logging::info!("the restore is complete");
 }
 
-/// What this process need not do again.
+/// The results of completed steps, so that this process does not repeat them.
 #[derive(Default)]
 struct Progress {
     plan: Option<Plan>,
@@ -126,7 +127,7 @@ impl Restorer<'_> {
         }
     }
 
-    /// Commits the epoch, or else the plan.
+    /// Commits a new epoch if there is none yet. Otherwise builds, uploads and commits the plan.
     async fn decide(&self, epoch: Option<Epoch>) -> Result<(), String> {
         let (node, store) = (self.node, self.store);
         let placement = self.placement()?;
@@ -154,7 +155,7 @@ impl Restorer<'_> {
         .encode()?;
         let prefix = format!("{}/plan", images::folder_of(epoch));
         let name = document::put(store, &prefix, body).await?;
-        // Brokers may have begun with the plan of an earlier controller.
+        // Keep an earlier controller's plan, since brokers may already have started on it.
         let name_plan = move |claim: &mut StoreClaim| {
             if let Some(restore) = &mut claim.restore {
                 restore.plan.get_or_insert(name);
@@ -190,7 +191,7 @@ impl Restorer<'_> {
         Ok((choice, rewound))
     }
 
-    /// Replicas go to all initial voters, however many brokers have started so far.
+    /// The brokers for replica placement: all initial voters. Fails until they have all started.
     fn placement(&self) -> Result<Placement, String> {
         let (node, mut absent) = (self.node, self.node.config.voters());
         let mut placement = node.controller.read(|image| node.placement(image));
@@ -203,7 +204,7 @@ impl Restorer<'_> {
         }
     }
 
-    /// Writes the logs of this broker's replicas, and says so in the store.
+    /// Writes the logs of this broker's replicas, and then puts its ready marker into the store.
     async fn prepare(&self, fence: Fence<'_>, plan: &Plan) -> Result<(), String> {
         let (id, restored) = (self.node.id(), Arc::new(plan.restored()));
         for key in plan.manifests.keys() {
@@ -238,7 +239,7 @@ impl Restorer<'_> {
         key: PartitionKey,
     ) -> Result<(), String> {
         let node = self.node;
-        // The replicas of a topic that exists belong to their shards.
+        // Skip a topic that already exists, since the shards own its logs.
         let exists = (node.controller).read(|image| image.topic_by_id(key.topic_id).is_some());
         let Some(manifest) = plan.manifests.get(&key).filter(|_| !exists) else {
             return Ok(());
@@ -278,14 +279,16 @@ impl Restorer<'_> {
         log_config(&TopicConfig::resolve_valid(&topic.configs, &layers).0)
     }
 
-    /// A broker that has lost its disk since has another directory id, and is not ready.
+    /// The name of a broker's ready marker. It includes the directory id, so a broker that has
+    /// since lost its disk no longer counts as ready.
     fn ready_name(&self, epoch: Epoch, broker: i32) -> Option<String> {
         let directory_id = (self.node.controller).read(|image| image.directory_of(broker))?;
         let (folder, directory_id) = (images::folder_of(epoch), to_base64(directory_id));
         Some(format!("{folder}/ready-{directory_id}"))
     }
 
-    /// Commits the next batch of the plan's records, of which `applied` are in the log.
+    /// Commits the next batch of the plan's records once all brokers are ready. The first `applied`
+    /// records are already in the log.
     async fn apply(&self, fence: Fence<'_>, plan: &Plan, applied: usize) -> Result<(), String> {
         let listed = fence.store.list(&images::folder_of(fence.epoch)).await?;
         let mut late = plan.brokers.clone();
@@ -324,7 +327,8 @@ impl Restorer<'_> {
     }
 }
 
-/// Gives the new epoch its manifests and save point before it becomes active, for a later restore.
+/// Copies the manifests and the save point into the new epoch before it becomes active, so that a
+/// later restore finds them.
 async fn adopt(fence: Fence<'_>, plan: &Plan) -> Result<(), String> {
     if plan.lacks_objects {
         fence.hold().await?;
@@ -343,7 +347,8 @@ async fn adopt(fence: Fence<'_>, plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-/// An earlier process may have renamed the directory, and have been killed before the sync.
+/// Renames `from` if it exists, and always syncs the parent directory. An earlier process may have
+/// been killed between the rename and the sync.
 fn rename_durably(disk: &dyn Disk, from: &Path, to: &Path) -> std::io::Result<()> {
     if disk.exists(from)? {
         disk.rename(from, to)?;

@@ -1,5 +1,5 @@
-//! The keys for S3. A broker uses only the source that its settings name, and never falls back to
-//! another one, such as the metadata service.
+//! Credentials for S3. A broker uses only the configured source, and never falls back to another
+//! one, such as the instance metadata service.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 const REREAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The variables that EKS and ECS set. Each list is required as a whole.
+/// The environment variables that EKS and ECS set. A method needs all variables in its list.
 const WEB_IDENTITY: &[(&str, Key)] = &[
     ("AWS_ROLE_ARN", Key::RoleArn),
     ("AWS_WEB_IDENTITY_TOKEN_FILE", Key::WebIdentityTokenFile),
@@ -39,7 +39,7 @@ const OPTIONAL: &[(&str, Key)] = &[
     ("AWS_ENDPOINT_URL_STS", Key::StsEndpoint),
 ];
 
-/// Reads the environment.
+/// A function that looks up an environment variable.
 pub type Variables = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 pub fn with_credentials(
@@ -67,12 +67,12 @@ pub fn with_credentials(
                 None => builder,
             })
         }
-        // Without keys, the library asks the metadata service.
+        // Without explicit credentials, `object_store` uses the instance metadata service.
         Credentials::Instance => Ok(builder),
     }
 }
 
-/// Takes the first of the `choices` whose variables are all set.
+/// Configures `builder` from the first of the `choices` whose environment variables are all set.
 fn with_variables(
     builder: AmazonS3Builder,
     choices: &[&[(&str, Key)]],
@@ -143,7 +143,8 @@ impl CredentialProvider for KeyFile {
     }
 }
 
-/// Reads the profile `default`, or the lines before any profile. Errors quote nothing of the text.
+/// Parses an AWS credentials file, using the profile `default` or the lines before any profile.
+/// Errors never quote the file's contents.
 pub(super) fn parse(text: &str) -> Result<AwsCredential, String> {
     let (mut is_default, mut values) = (true, BTreeMap::new());
     for line in text
@@ -154,7 +155,7 @@ pub(super) fn parse(text: &str) -> Result<AwsCredential, String> {
         if let Some((profile, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
             is_default = profile.trim() == "default";
         } else if let Some((name, value)) = line.split_once('=').filter(|_| is_default) {
-            // A comment may follow.
+            // Take only the first word, since a comment may follow the value.
             let value = value
                 .split_whitespace()
                 .next()

@@ -1,4 +1,4 @@
-//! A store that can be read at once, and changed only with permission.
+//! A store wrapper that always allows reads, and allows writes only while its [`Gate`] is open.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::{Reply, Store};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Gate {
-    /// Writes wait. This lasts for a bounded time.
+    /// Writes wait until the gate opens or closes, which happens within a bounded time.
     Pending,
     Open,
     /// Writes fail with this reason.

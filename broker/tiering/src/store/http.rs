@@ -1,5 +1,5 @@
-//! Sends the requests of `object_store` with the broker's HTTP client. An upload may take as long
-//! as the connection keeps taking its bytes.
+//! Sends the requests of `object_store` with the broker's HTTP client. An upload may run for as
+//! long as the connection keeps accepting data.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,14 +19,15 @@ use streamgauge_transport::tls::http::cause;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// The socket's buffer of some MiB must drain within this time.
+/// A request fails after this long without progress. It allows for a socket buffer of several MiB
+/// to drain.
 const STALL_MAX: Duration = Duration::from_secs(120);
 const FRAME_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Debug, Clone)]
 pub struct Pool(pub reqwest::Client);
 
-/// A body that reports each frame that is taken from it.
+/// A request body that signals `progress` each time a frame is read from it.
 pub(super) struct Watched {
     body: HttpRequestBody,
     unsent: Bytes,
@@ -113,7 +114,7 @@ impl Body for Watched {
     }
 }
 
-/// Every request of ours can be repeated, so the library may retry each of these.
+/// Converts an error to a kind that `object_store` retries, since all our requests are idempotent.
 fn http_error(error: reqwest::Error) -> HttpError {
     let kind = match error.is_connect() {
         true => HttpErrorKind::Connect,

@@ -1,4 +1,4 @@
-//! The object store: S3, a compatible server, or a folder. Errors are texts for the operator.
+//! The object store: S3, a compatible server, or a folder. Errors are messages for the operator.
 
 mod credentials;
 pub mod gated;
@@ -25,10 +25,10 @@ use streamgauge_config::BrokerConfig;
 use streamgauge_config::remote::{StoreConfig, URL, drill_dir};
 use tokio::sync::OnceCell;
 
-/// For each part of a download, a listing or a deletion.
+/// The timeout for each part of a download, a listing or a deletion.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(120);
-/// An upload to S3 fails if it stalls, or if it is slower than so many bytes a second.
+/// The minimum rate of an upload to S3, in bytes per second. A slower or stalled upload fails.
 const UPLOAD_RATE_MIN: u64 = 4 << 10;
 const REDIRECTED: &str = "the store redirects to another address; check streamgauge.remote.region \
                           and streamgauge.remote.endpoint";
@@ -36,7 +36,7 @@ const NO_BUCKET: &str = "NoSuchBucket";
 
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, String>>;
 
-/// Every request ends in bounded time. One that has failed may still take effect.
+/// An object store. Every request ends in bounded time, and a failed one may still take effect.
 pub trait Store: Send + Sync {
     /// The object is durable when this succeeds.
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()>;
@@ -48,8 +48,8 @@ pub trait Store: Send + Sync {
 
     fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes>;
 
-    /// Adjacent ranges, in one request where that is cheaper. Each has a buffer of its own, so that
-    /// the cache can free it alone.
+    /// Reads adjacent ranges, in one request where that is cheaper. Each range gets its own buffer,
+    /// so that the cache can free it separately.
     fn get_run<'a>(&'a self, name: &'a str, ranges: &'a [Range<u64>]) -> Reply<'a, Vec<Bytes>> {
         Box::pin(get_each(self, name, ranges))
     }
@@ -59,11 +59,12 @@ pub trait Store: Send + Sync {
 
     fn top_folders(&self) -> Reply<'_, Vec<String>>;
 
-    /// An object that does not exist is no error.
+    /// Deletes objects. It is not an error if one does not exist.
     fn delete(&self, names: Vec<String>) -> Reply<'_, ()>;
 }
 
-/// The folder of a cluster as this broker may use it.
+/// Opens a cluster's folder in the configured store. In a drill, writes go to the drill's
+/// directory.
 pub fn open(config: &BrokerConfig, cluster_id: &str) -> Arc<dyn Store> {
     let store = ConfiguredStore::of(config, cluster_id);
     match drill_store(config, cluster_id) {
@@ -75,14 +76,14 @@ pub fn open(config: &BrokerConfig, cluster_id: &str) -> Arc<dyn Store> {
     }
 }
 
-/// What a drill has written.
+/// The store that receives a drill's writes, or `None` if no drill is configured.
 pub fn drill_store(config: &BrokerConfig, cluster_id: &str) -> Option<ConfiguredStore> {
     let folder = StoreConfig::Folder(drill_dir(&config.settings)?);
     Some(ConfiguredStore::new(Some(folder), cluster_id))
 }
 
-/// This cluster's part of the store in the broker's settings. It is opened by the first request, so
-/// a broker also starts while the store is down. With an empty cluster id, it is the whole store.
+/// A cluster's folder in the configured store, or the whole store if the cluster id is empty. It is
+/// opened by the first request, so a broker can start while the store is down.
 pub struct ConfiguredStore {
     config: Option<StoreConfig>,
     cluster_id: String,
@@ -92,7 +93,7 @@ pub struct ConfiguredStore {
 
 struct Opened {
     store: Arc<dyn ObjectStore>,
-    /// The same with DeleteObjects.
+    /// For S3: a client of the same store that deletes in bulk, with DeleteObjects.
     bulk: Option<Arc<dyn ObjectStore>>,
 }
 
@@ -118,7 +119,8 @@ impl ConfiguredStore {
         let config = self.config.as_ref();
         let config = config.ok_or_else(|| format!("this broker has no {URL}"))?;
         if let StoreConfig::Folder(folder) = config {
-            // An upload would create the folder, perhaps where a file system should be mounted.
+            // Require the folder to exist. An upload would create it, perhaps where a mount is
+            // missing.
             let path = folder.clone();
             if blocking(move || path.is_dir()).await != Ok(true) {
                 return Err(format!(
@@ -237,7 +239,8 @@ impl Store for ConfiguredStore {
             let bulk = self.opened.get().and_then(|it| it.bulk.as_ref());
             match bulk.filter(|_| names.len() > 1) {
                 Some(bulk) if delete_all(&**bulk, &names).await.is_ok() => Ok(()),
-                // Not every compatible server has DeleteObjects.
+                // Fall back to single deletions, since not every S3-compatible server has
+                // DeleteObjects.
                 _ => delete_all(&**store, &names).await,
             }
         })
@@ -293,7 +296,7 @@ fn describe(error: Error) -> String {
     explain(&error.to_string().replace('\n', " "))
 }
 
-/// Replaces a server's XML document by its code, its message, and the settings to check.
+/// Replaces a server's XML error document with its code, its message, and the settings to check.
 fn explain(error: &str) -> String {
     let element = |name: &str| {
         let (_, rest) = error.split_once(&format!("<{name}>"))?;

@@ -34,7 +34,8 @@ impl Store for Overlay {
         union(self.lower.top_folders(), self.upper.top_folders())
     }
 
-    /// An object of the lower store stays listed. No state names it, so nothing reads it.
+    /// Deletes only from the upper store. An object of the lower one stays listed, but no state
+    /// refers to it, so it is never read.
     fn delete(&self, names: Vec<String>) -> Reply<'_, ()> {
         self.upper.delete(names)
     }

@@ -1,4 +1,4 @@
-//! The store as all partitions of a broker use it together.
+//! A store wrapper that batches and limits the requests of all partitions of a broker.
 //!
 //! - They share the listings of one folder. A caller gets one that has begun after its call.
 //! - Their small deletions become one request.
@@ -18,15 +18,15 @@ use tokio::time::{Instant, sleep};
 use super::{Reply, Store};
 use crate::throttle::Throttle;
 
-/// Beside reads.
+/// The limit on concurrent requests other than object reads.
 const REQUESTS_MAX: usize = 16;
 const FAILURES_MAX: u32 = 8;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// A longer deletion would hold up the others.
+/// A deletion of more names than this is not batched, since it would delay the others.
 const SHARED_NAMES_MAX: usize = 16;
 const CALLERS_MAX: usize = 1_000;
-/// After a shared request, the next waits this long for each caller beyond the first.
+/// After a batched request, the next is delayed by this much for each caller beyond the first.
 const LINGER: Duration = Duration::from_millis(5);
 const LINGER_MAX: Duration = Duration::from_millis(500);
 
@@ -45,7 +45,7 @@ struct Breaker {
     failures: Mutex<Option<Failures>>,
 }
 
-/// Those since the last success.
+/// The consecutive failures since the last successful request.
 struct Failures {
     count: u32,
     reason: String,
@@ -53,7 +53,7 @@ struct Failures {
     probe_at: Instant,
 }
 
-/// Joins the calls that arrive while a request is under way.
+/// Combines the calls that arrive during a request into the next request.
 struct Batcher<T>(mpsc::Sender<Call<T>>);
 
 type Call<T> = (Vec<String>, oneshot::Sender<Result<T, String>>);

@@ -39,7 +39,7 @@ pub async fn builder(config: &S3Config, variables: &Variables) -> Result<AmazonS
     let client = Client { trust, proxy }
         .pooled(!is_plain || asks_sts)
         .await?;
-    // The callers try again themselves, and report a failure meanwhile.
+    // Retry only briefly, since the callers retry too, and report the failure in the meantime.
     let retry = RetryConfig {
         max_retries: 2,
         retry_timeout: Duration::from_secs(10),
@@ -63,7 +63,8 @@ pub async fn builder(config: &S3Config, variables: &Variables) -> Result<AmazonS
         builder = builder.with_sse_kms_encryption(key_id);
     }
     if !config.signs_payload {
-        // SHA-256 of all records takes far more CPU than a CRC, here and on the server.
+        // Send a CRC instead of signing the payload: SHA-256 takes far more CPU, here and on the
+        // server.
         builder = builder
             .with_unsigned_payload(true)
             .with_checksum_algorithm(Checksum::CRC64NVME);
@@ -88,7 +89,8 @@ pub async fn get_run(
     split(body, ranges).await
 }
 
-/// Copies each byte once. If the body ends early, the last parts are too short.
+/// Splits a response body into one buffer per range, copying each byte once. If the body ends
+/// early, the last buffers are too short.
 async fn split(
     body: BoxStream<'static, Result<Bytes, Error>>,
     ranges: &[Range<u64>],
@@ -110,7 +112,7 @@ async fn split(
         }
         parts.push(Bytes::from(part));
     }
-    // Only a body that was read to its end leaves its connection in the pool.
+    // Read the body to its end, or the connection is not returned to the pool.
     drop(within(REQUEST_TIME_MAX, body.next()).await);
     Ok(parts)
 }

@@ -25,7 +25,7 @@ pub fn broker_file(node_id: i32) -> String {
     format!("broker-{node_id}.pem")
 }
 
-/// The name that makes a certificate that of a broker. Nobody looks it up.
+/// The DNS name that identifies a certificate as a broker's. It is never resolved.
 pub fn broker_name(node_id: i32) -> String {
     format!("broker-{node_id}.streamgauge.internal")
 }
@@ -109,13 +109,14 @@ fn parameters(
     parameters.distinguished_name.push(DnType::CommonName, name);
     parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     parameters.use_authority_key_identifier_extension = true;
-    // The clocks of other machines may be behind.
+    // Backdate by a day, since the clocks of other machines may be behind.
     parameters.not_before = (SystemTime::now() - DAY).into();
     parameters.not_after = (SystemTime::now() + DAY * u32::from(days)).into();
     Ok(parameters)
 }
 
-/// Writes a file for its owner alone. A broker that reads it meanwhile gets the old or the new one.
+/// Replaces a file atomically, with access for its owner only. A concurrent reader gets the old or
+/// the new content.
 fn write(path: &Path, text: &str) -> Result<(), AuthorityError> {
     let new = path.with_extension(format!("{}.new", std::process::id()));
     let writing = || {

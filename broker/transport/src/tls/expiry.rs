@@ -4,7 +4,7 @@ use streamgauge_security::subject::subject_of;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The most certificates that are reported of one store. A trust store may have hundreds.
+/// The maximum number of certificates reported per store. A trust store may have hundreds.
 const CERTIFICATES_MAX: usize = 16;
 
 /// The end of a certificate's validity.
@@ -13,13 +13,14 @@ pub struct Expiry {
     /// `keystore` for a certificate that is served, `truststore` for one that verifies peers.
     pub store: &'static str,
     pub subject: String,
-    /// In hexadecimal. A renewed certificate keeps its subject.
+    /// The serial number in hexadecimal, which distinguishes renewed certificates with the same
+    /// subject.
     pub serial: String,
     /// In milliseconds since the epoch.
     pub not_after_ms: i64,
 }
 
-/// The certificates that expire first, in that order.
+/// Returns the expiries of up to [`CERTIFICATES_MAX`] certificates, the earliest first.
 pub(super) fn earliest(store: &'static str, certificates: &[CertificateDer<'_>]) -> Vec<Expiry> {
     let expiries = certificates.iter().filter_map(|der| {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;

@@ -1,5 +1,5 @@
-//! The HTTP client for servers that the operator has named: receivers of alerts, token issuers and
-//! schema registries. Requests are rare, so each has a connection of its own.
+//! The HTTP client for servers that the operator configures: alert receivers, token issuers and
+//! schema registries. Requests are rare, so each uses a new connection.
 
 use std::error::Error as _;
 
@@ -27,9 +27,9 @@ pub struct Client {
 pub enum Proxy {
     #[default]
     None,
-    /// May contain a user and a password.
+    /// The proxy's URL, which may contain a user and a password.
     Url(Secret),
-    /// As `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY` say.
+    /// The proxy configured by `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
     Environment,
 }
 
@@ -48,7 +48,8 @@ impl Proxy {
     }
 }
 
-/// A request without a response. The reason has no path or query, since those can be secrets.
+/// The error for a request that got no response. `reason` omits the URL's path and query, which can
+/// be secrets.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
 pub struct Error {
@@ -60,7 +61,7 @@ pub struct Error {
 pub struct Response(reqwest::Response);
 
 impl Client {
-    /// Sends a request and follows redirects. The caller limits the time.
+    /// Sends a request and follows redirects. The caller must apply a timeout.
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response, Error> {
         let (mut head, body) = request.into_parts();
         let url = Url::parse(&head.uri.to_string());
@@ -80,7 +81,8 @@ impl Client {
                     "a redirect from https to http is not followed".into(),
                 ));
             }
-            // reqwest's own redirects would restore the header on the hop after this one.
+            // Drop the credentials for good on a cross-origin redirect. reqwest's own redirect
+            // handling would restore the header on the following hop.
             if next.origin() != url.origin() {
                 head.headers.remove(AUTHORIZATION);
             }
@@ -98,7 +100,8 @@ impl Client {
             Err(reason) if request.url().scheme() == "https" => {
                 return Err(unsent(format!("no TLS with {server}: {reason}")));
             }
-            // Plain HTTP also works on a machine without CA certificates.
+            // Use an empty trust store, so that plain HTTP works on a machine without CA
+            // certificates.
             Err(_) => trusting_nobody().map_err(unsent)?,
         };
         let route = match self.proxy {
@@ -148,7 +151,7 @@ impl Response {
         self.0.headers()
     }
 
-    /// Fails if the body is longer than `bytes_max`.
+    /// Reads the whole body. Fails if it is longer than `bytes_max`.
     pub async fn body(mut self, bytes_max: usize) -> Result<Vec<u8>, String> {
         let mut body = Vec::new();
         while let Some(chunk) = self.0.chunk().await.map_err(cause)? {
@@ -161,7 +164,8 @@ impl Response {
     }
 }
 
-/// Only 307 and 308 repeat the body. After the others, a POST would succeed as a GET without it.
+/// The URL of a redirect that should be followed. 301 to 303 are followed only for GET, since they
+/// would turn a POST into a GET without its body, which could appear to succeed.
 fn redirect_target(response: &reqwest::Response, method: &Method) -> Option<Url> {
     match response.status().as_u16() {
         307 | 308 => {}
@@ -187,7 +191,7 @@ fn trusting_nobody() -> Result<ClientConfig, String> {
     Ok(builder.with_no_client_auth())
 }
 
-/// The innermost cause. The outer ones only name the layers of the client.
+/// Describes an error by its innermost cause. The outer errors only name the layers of the client.
 pub fn cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     match std::iter::successors(error.source(), |&source| source.source()).last() {

@@ -39,20 +39,20 @@ pub struct Acceptor(Renewing<Server>);
 
 struct Server {
     config: Arc<ServerConfig>,
-    /// The same, with HTTP/2 as its only application protocol (ALPN).
+    /// Like `config`, but with HTTP/2 as the only application protocol (ALPN).
     http2: Arc<ServerConfig>,
     expiries: Vec<Expiry>,
 }
 
 impl Acceptor {
-    /// Reads the stores, and so may block.
+    /// Reads the key store and the trust store, and so may block.
     pub fn new(config: &TlsConfig) -> Result<Self, String> {
         let config = config.clone();
         Renewing::new(config.stores.files(), move || server(&config)).map(Self)
     }
 
-    /// When the certificates expire that new connections use. These are not the ones in the files
-    /// if a change of the files was rejected.
+    /// The expiry times of the certificates that new connections use. They differ from those in the
+    /// files if a change to the files was rejected.
     pub async fn expiries(&self) -> Vec<Expiry> {
         self.0.current().await.expiries.clone()
     }
@@ -75,7 +75,7 @@ async fn accept(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<Stre
     Ok(Stream::Tls(Box::new(accepted.into())))
 }
 
-/// Begins TLS with a server whose certificate must have that name.
+/// Performs the TLS handshake with a server whose certificate must be valid for `name`.
 async fn connect(config: Arc<ClientConfig>, name: &str, stream: TcpStream) -> io::Result<Stream> {
     let name =
         ServerName::try_from(name.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
@@ -85,8 +85,8 @@ async fn connect(config: Arc<ClientConfig>, name: &str, stream: TcpStream) -> io
 }
 
 fn provider() -> CryptoProvider {
-    // The other provider, aws-lc-rs, knows key exchanges that withstand quantum computers, and
-    // takes several times as long to build.
+    // Use `ring`. The alternative, aws-lc-rs, has post-quantum key exchanges, but takes several
+    // times as long to build.
     #[expect(deprecated)]
     ring::default_provider()
 }
@@ -135,7 +135,7 @@ fn server(config: &TlsConfig) -> Result<Server, String> {
         .with_single_cert(chain, key)
         .map_err(unfit)?;
     if config.client_auth != ClientAuth::None {
-        // A client that resumes a session shows no certificate, so an expired one would go on
+        // Disable session resumption: it skips the client certificate, so an expired one would keep
         // working.
         built.session_storage = Arc::new(tokio_rustls::rustls::server::NoServerSessionStorage {});
         built.send_tls13_tickets = 0;
@@ -149,7 +149,7 @@ fn server(config: &TlsConfig) -> Result<Server, String> {
     })
 }
 
-/// Without a trust store, the authorities of this machine are trusted.
+/// Builds a TLS client config. Without a trust store, it trusts the system's CA certificates.
 fn client_config(stores: &Stores) -> Result<ClientConfig, String> {
     let (roots, pinned) = match stores::authorities(stores)? {
         Some(trusted) => trusted,

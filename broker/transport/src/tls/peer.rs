@@ -1,8 +1,8 @@
 //! Mutual TLS between brokers.
 //!
-//! Brokers trust each other in everything, so a certificate of the right authority is not enough:
-//! clients may have those, too. A broker's certificate has its node id in a name, see
-//! [`broker_name`], and both sides check that name.
+//! Brokers trust each other fully, so a certificate from the right CA is not enough: clients may
+//! have one too. A broker's certificate has a name that includes its node id (see [`broker_name`]),
+//! and both sides check that name.
 
 use std::io;
 use std::path::Path;
@@ -45,7 +45,7 @@ impl PeerTls {
         connect(self.dialing.current().await, &broker_name(node_id), stream).await
     }
 
-    /// Whether a verified certificate is that of this broker.
+    /// Whether a verified certificate belongs to the broker `node_id`.
     pub fn is_of_broker(certificate: &CertificateDer<'_>, node_id: i32) -> bool {
         let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
             return false;

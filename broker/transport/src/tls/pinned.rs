@@ -1,7 +1,7 @@
 //! Trusts a server whose own certificate is in the trust store.
 //!
-//! `openssl req -x509` marks a self-signed certificate as a CA, and the verifier of rustls refuses
-//! a CA's certificate as that of a server. OpenSSL, Java and Go accept it if it is trusted as such.
+//! `openssl req -x509` marks a self-signed certificate as a CA, and rustls refuses a CA certificate
+//! as a server certificate. OpenSSL, Java and Go accept it if it is in the trust store.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 #[derive(Debug)]
 pub struct PinningVerifier {
-    /// Verifies all other certificates, and every handshake signature.
+    /// The standard verifier, for certificates that are not pinned and for all handshake
+    /// signatures.
     pub chains: Arc<WebPkiServerVerifier>,
     pub pinned: Vec<CertificateDer<'static>>,
 }
@@ -62,8 +63,8 @@ impl ServerCertVerifier for PinningVerifier {
     }
 }
 
-/// A pinned certificate needs no chain, but must be valid now and for this name. Its common name
-/// counts if it has no alternative names.
+/// Checks that a pinned certificate, which needs no chain, is valid now and for `name`. Its common
+/// name is used if it has no subject alternative names.
 fn check_pinned(
     der: &CertificateDer<'_>,
     name: &ServerName<'_>,

@@ -1,4 +1,4 @@
-//! Adds the remedy to the errors of rustls about certificates and keys that it does not support.
+//! Adds hints to rustls errors about unsupported certificates and keys.
 
 use std::fmt::Display;
 use std::io;
@@ -9,8 +9,8 @@ const NEW_KEY: &str = "only RSA keys of 2,048 to 4,096 bits, P-256, P-384 and Ed
 
 pub const CONVERT_KEY: &str = "convert it: openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW";
 
-/// A part of an error's text, and the remedy. rustls has no variants for the errors of its
-/// certificate parser, so the text is all there is to go by.
+/// Pairs of an error substring and its hint. Errors are matched by text, since rustls has no
+/// variants for those of its certificate parser.
 const REMEDIES: [(&str, &str); 8] = [
     (
         "InvalidContentType",
@@ -44,7 +44,7 @@ const REMEDIES: [(&str, &str); 8] = [
     ),
 ];
 
-/// The text of the error, followed by the remedy if one is known.
+/// The text of the error, followed by a hint if one matches.
 pub fn explained(error: &impl Display) -> String {
     let text = error.to_string();
     match REMEDIES.iter().find(|(sign, _)| text.contains(sign)) {
@@ -53,7 +53,7 @@ pub fn explained(error: &impl Display) -> String {
     }
 }
 
-/// Like [`explained`], for a failed handshake. The kind of the error stays.
+/// Like [`explained`], for a failed handshake. Preserves the error's kind.
 pub fn of_handshake(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::InvalidData => io::Error::new(error.kind(), explained(&error)),

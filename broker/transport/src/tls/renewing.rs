@@ -1,4 +1,4 @@
-//! A value that is made from files, and made again when they change.
+//! A value that is built from files, and rebuilt when they change.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -9,10 +9,11 @@ use arc_swap::ArcSwap;
 use streamgauge_process::clock;
 use streamgauge_process::logging;
 
-/// The files are looked at when the value is needed, but not more often than this.
+/// The minimum interval between checks of the files, which happen when the value is requested.
 const LOOK_INTERVAL_MS: i64 = 1_000;
 
-/// If changed files cannot be used, the log says why, and the value stays as it was.
+/// A value that is reloaded when its files change. If that fails, the error is logged, and the old
+/// value is kept.
 pub struct Renewing<T>(Arc<Shared<T>>);
 
 impl<T> Clone for Renewing<T> {
@@ -29,11 +30,11 @@ struct Shared<T> {
     seen: Mutex<Vec<Stamp>>,
 }
 
-/// A file's number, length and time of change; `None` if the file is missing.
+/// A file's inode, length and ctime (seconds and nanoseconds), or `None` if the file is missing.
 type Stamp = Option<(u64, u64, i64, i64)>;
 
 impl<T: Send + Sync + 'static> Renewing<T> {
-    /// Makes the first value, and so may block.
+    /// Builds the initial value with `make`, and so may block.
     pub fn new(
         files: Vec<PathBuf>,
         make: impl Fn() -> Result<T, String> + Send + Sync + 'static,
@@ -65,7 +66,7 @@ impl<T: Send + Sync + 'static> Renewing<T> {
 
 impl<T> Shared<T> {
     fn renew(&self) {
-        // If another thread is still at it, that is enough.
+        // Skip the check if another thread is already doing it.
         let Ok(mut seen) = self.seen.try_lock() else {
             return;
         };

@@ -1,7 +1,7 @@
 //! Reads key stores and trust stores: PEM (KIP-651) and PKCS12.
 //!
-//! The content tells the format. Since Java 9, `keytool` writes PKCS12 even into files called
-//! `.jks`, so most settings that say JKS work as they are.
+//! The format is detected from the content. Since Java 9, `keytool` writes PKCS12 even into files
+//! called `.jks`, so most configurations that specify JKS work unchanged.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -24,7 +24,7 @@ enum Content {
     Pkcs12(KeyStore),
 }
 
-/// The chain of certificates and the key of the key store, if there is one.
+/// Reads the certificate chain and the private key. `None` if no key store is configured.
 pub fn identity(stores: &Stores) -> Result<Option<(Certificates, PrivateKeyDer<'static>)>, String> {
     let Some(store) = &stores.keys else {
         return Ok(None);
@@ -48,7 +48,7 @@ pub fn identity(stores: &Stores) -> Result<Option<(Certificates, PrivateKeyDer<'
     read().map(Some).map_err(|reason| in_store(store, reason))
 }
 
-/// The authorities of the trust store and their certificates, if there is one.
+/// Reads the trust store, as root anchors and as certificates. `None` if none is configured.
 pub fn authorities(stores: &Stores) -> Result<Option<(RootCertStore, Certificates)>, String> {
     let Some(store) = &stores.trusted else {
         return Ok(None);
@@ -116,7 +116,7 @@ fn read(store: &Store, password: &Secret, policy: Pkcs12ImportPolicy) -> Result<
     }
 }
 
-/// Puts the markers of PEM on lines of their own. In settings, everything may be on one line.
+/// Puts the PEM `BEGIN` and `END` markers on their own lines, since a setting may be a single line.
 fn with_line_breaks(pem: &str) -> String {
     let parts = pem.split("-----").map(|part| {
         match part.starts_with("BEGIN ") || part.starts_with("END ") {

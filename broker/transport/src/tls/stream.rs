@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-/// Writers must flush: TLS may hold back the end of what they have written.
+/// A TCP or TLS stream. Writers must flush, since TLS may buffer the end of their output.
 #[derive(Debug)]
 pub enum Stream {
     Plain(TcpStream),
@@ -17,7 +17,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// The certificate of the other side, which has been verified.
+    /// The peer's verified certificate, if it presented one.
     pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
         match self {
             Self::Plain(_) => None,

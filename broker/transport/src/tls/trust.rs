@@ -1,4 +1,4 @@
-//! The client's side of TLS: for receivers of alerts, issuers of tokens, and the commands.
+//! Client-side TLS, for connections to alert receivers and token issuers, and for CLI commands.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -10,16 +10,16 @@ use tokio_rustls::rustls::ClientConfig;
 
 use super::{Stream, client_config, connect};
 
-/// The authorities whose certificates are trusted.
+/// The certificate authorities that a TLS client trusts.
 #[derive(Debug, Clone)]
 pub enum Trust {
-    /// The authorities that this machine trusts.
+    /// The certificate authorities in the system's trust store.
     System,
     Only(Arc<ClientConfig>),
 }
 
 impl Trust {
-    /// Trusts the authorities of a PEM text alone.
+    /// Trusts only the certificate authorities in `pem`.
     pub fn only(pem: &str) -> Result<Trust, String> {
         Self::of(&Stores {
             trusted: Some(Store::Text(Secret::new(pem))),
@@ -27,12 +27,12 @@ impl Trust {
         })
     }
 
-    /// Trusts the trust store, and shows the certificate of the key store if there is one.
+    /// Trusts the given trust store, and presents the key store's certificate if there is one.
     pub fn of(stores: &Stores) -> Result<Trust, String> {
         Ok(Trust::Only(Arc::new(client_config(stores)?)))
     }
 
-    /// Begins TLS on a connection to `host`.
+    /// Performs the TLS handshake on a connection to `host`.
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<Stream> {
         let config = self.config().await.map_err(io::Error::other)?;
         connect(config, host, stream).await
@@ -48,14 +48,14 @@ impl Trust {
         }
     }
 
-    /// Like [`Trust::connect`], with an error for people.
+    /// Like [`Trust::connect`], but returns a user-facing error message.
     pub async fn secure(&self, host: &str, stream: TcpStream) -> Result<Stream, String> {
         let secured = self.connect(host, stream).await;
         secured.map_err(|error| format!("no TLS with {host}: {error}"))
     }
 }
 
-/// Reads the certificates of this machine once.
+/// Returns the client config for the system's trust store, which is loaded once and cached.
 fn system_config() -> Result<Arc<ClientConfig>, String> {
     static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
     if let Some(config) = CONFIG.get() {

@@ -1,5 +1,5 @@
-//! The files of the page. They are part of the program: nothing is loaded from elsewhere, and there
-//! is no build step.
+//! The static files of the web UI. They are embedded in the binary: nothing is loaded from
+//! elsewhere, and there is no build step.
 
 use std::sync::LazyLock;
 
@@ -25,7 +25,7 @@ macro_rules! assets {
     };
 }
 
-/// Every file of the folder `page`; a test compares them.
+/// Every file in the folder `page`. A test checks that the list is complete.
 static ASSETS: &[Asset] = assets![
     "alerts.css",
     "app.js",
@@ -106,8 +106,8 @@ static ASSETS: &[Asset] = assets![
     "views/window.js",
 ];
 
-/// A tag for the whole page. Browsers ask each time whether a file has changed, and get it again
-/// only after an upgrade of the broker.
+/// The `ETag` shared by all assets. Browsers revalidate a file on each use, and download it again
+/// only after a broker upgrade.
 static TAG: LazyLock<String> = LazyLock::new(|| {
     let mut hasher = crc32fast::Hasher::new();
     for asset in ASSETS {

@@ -1,4 +1,4 @@
-//! Serves a connection in HTTP/1, and takes each request of either protocol through the guard and
+//! Serves HTTP/1 connections. Also passes each request, HTTP/1 or gRPC, through the guard and
 //! authentication to its route.
 
 use std::convert::Infallible;
@@ -23,11 +23,11 @@ use super::{
 };
 use crate::monitoring::Problem;
 
-/// What the requests of one connection share.
+/// The state shared by all requests on one connection.
 pub(super) struct Connection {
     pub shared: Arc<Shared>,
     pub visitor: Visitor,
-    /// The protocol that the listener is for.
+    /// The protocol that the listener is configured for.
     pub listener: Protocol,
     admitted: Mutex<Admitted>,
 }
@@ -52,7 +52,7 @@ impl Connection {
         }
     }
 
-    /// Authenticates and answers a request, and counts it if it writes records.
+    /// Authenticates and handles a request. Ingest requests are also counted in the metrics.
     pub async fn answer(
         &self,
         ingest: Option<ingest::Route>,
@@ -113,15 +113,15 @@ pub(super) async fn serve(connection: &Connection, stream: Stream) {
         }
     };
     if let Err(error) = served {
-        // Browsers come and go without goodbyes.
+        // Log only at debug level, because browsers often drop connections abruptly.
         logging::debug!(%host, %error, "HTTP connection lost");
     }
 }
 
-/// The standing of a connection.
+/// A connection's admission state: its connection slot, its user and whether it ingests.
 struct Admitted {
     place: Place,
-    /// The user of the last request. The audit hears only of a new one.
+    /// The last authenticated user. A login is audited only when the user changes.
     user: Principal,
     writes_records: bool,
 }
@@ -133,7 +133,7 @@ async fn respond(
     ingest: Option<&ingest::Route>,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Problem> {
-    // Probes disclose nothing, and come under whatever name the orchestrator has for the broker.
+    // Probes skip the guard: they disclose nothing, and orchestrators may use any host name.
     match (request.method(), request.uri().path()) {
         (&Method::GET | &Method::HEAD, "/healthz") => return Ok(text(StatusCode::OK, "ok")),
         (&Method::GET | &Method::HEAD, "/readyz") => return Ok(ready(shared).await),
@@ -147,7 +147,7 @@ async fn respond(
         (&Method::DELETE, "/api/session") => {
             return session::sign_out(&shared.broker, &visitor).await;
         }
-        // The files of the page hold no data, and the sign-in form is among them.
+        // Serve static files without a login: they hold no data, and include the sign-in form.
         (&Method::GET | &Method::HEAD, path)
             if visitor.authorization.is_none() && assets::exists(path) =>
         {
@@ -184,15 +184,16 @@ async fn respond(
         None => route(shared, visitor, caller, request).await,
     };
     if is_anonymous && response.status() == StatusCode::FORBIDDEN {
-        // Clients then ask for a password.
+        // Respond with 401 instead of 403, so that the client prompts for a password.
         *response.status_mut() = StatusCode::UNAUTHORIZED;
     }
     Ok(response)
 }
 
-/// The page has its own form. A challenge for Basic would open the browser's form over it.
+/// Returns the `WWW-Authenticate` challenge for a request. The web UI gets Bearer, because Basic
+/// would open the browser's login dialogue over the UI's own form.
 fn challenge_for(request: &Request<Incoming>) -> HeaderValue {
-    // An `EventSource` cannot set headers.
+    // Recognise `/api/stream` by its path, because an `EventSource` cannot set headers.
     let is_of_page =
         request.headers().contains_key("x-requested-with") || request.uri().path() == "/api/stream";
     HeaderValue::from_static(match is_of_page {

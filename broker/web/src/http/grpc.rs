@@ -1,4 +1,4 @@
-//! A connection in HTTP/2, for OTLP over gRPC. `ingest/grpc` has the calls.
+//! Serves HTTP/2 connections for OTLP over gRPC. `ingest/grpc` handles the calls.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,19 +18,19 @@ use super::connection::Connection;
 use super::ingest::grpc::{finish, route};
 use super::{Body, Protocol, REQUEST_TIME_MAX, Shared};
 
-/// The most calls at a time. Clients queue further ones.
+/// The maximum number of concurrent calls on a connection. Clients queue further ones.
 const STREAMS_MAX: u32 = 4;
-/// What a client can send of a call that waits for its quota or for memory. The window of the
-/// connection has room for all streams, so that those that wait do not block the others.
+/// The flow control window of a stream: how much a client can send while its call waits for quota
+/// or memory. The connection window covers all streams, so waiting calls do not block the others.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// A connection is closed after so long without a call. Exporters then open another.
+/// A connection is closed after this long without a call. Exporters then reconnect.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(300);
 /// The time that a client has to read its last responses and acknowledge GOAWAY.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The protocol that a client begins to speak, so that one at the wrong port can be told so in its
-/// own protocol. `None` if the connection is to be closed.
+/// Detects the client's protocol from its first bytes, so that a client at the wrong port gets an
+/// error in its own protocol. Returns `None` if the connection should be closed.
 pub(super) async fn spoken_protocol(
     shared: &Shared,
     stream: &Stream,
@@ -46,7 +46,7 @@ pub(super) async fn spoken_protocol(
     };
     Some(match &first {
         _ if peeked < first.len() => listener,
-        // The preface of HTTP/2 begins with a method that HTTP/1 lacks.
+        // The HTTP/2 preface begins with `PRI`, which is not an HTTP/1 method.
         b"PRI" => Protocol::Grpc,
         _ => Protocol::Http,
     })
@@ -70,7 +70,7 @@ pub(super) async fn serve(connection: Connection, stream: Stream) {
     }
 }
 
-/// Answers calls until the client leaves, the connection is idle, or the broker stops.
+/// Serves calls until the client disconnects, the connection is idle, or the broker stops.
 async fn serve_calls<F: Future<Output = Response<Body>> + Send + 'static>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     mut stopping: watch::Receiver<bool>,
@@ -116,7 +116,7 @@ async fn serve_calls<F: Future<Output = Response<Body>> + Send + 'static>(
     }
 }
 
-/// Counts a call until it is answered or cancelled.
+/// A guard that counts a call as open until it is completed or cancelled.
 struct OpenCall(watch::Sender<usize>);
 
 impl OpenCall {

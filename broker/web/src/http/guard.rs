@@ -1,7 +1,7 @@
-//! Keeps other web pages away from the broker.
+//! Protects the HTTP port from cross-site requests and DNS rebinding.
 //!
-//! By default the port needs no login, and listens on localhost. But a browser on the same machine
-//! carries the requests of any page that it shows. Two rules stop them:
+//! By default the port needs no login, and listens on localhost. But any site that is open in a
+//! browser on the same machine can send requests to it. Two rules block those requests:
 //!
 //! - **Host.** A page can let its own name point to 127.0.0.1 and then read our answers as its own
 //!   (DNS rebinding). The browser still sends that name as `Host`. So only addresses, `localhost`,
@@ -10,8 +10,8 @@
 //!   that change something, browsers send the page's `Origin`, which must be ours. Programs that
 //!   are no browsers send none.
 //!
-//! Senders of telemetry drop their data after a 421. So their POST may have any `Host` if it has no
-//! `Origin`, since it is then from no browser.
+//! Telemetry senders drop their data after a 421. Their POST may therefore have any `Host` if it
+//! has no `Origin`, which shows that it is not from a browser.
 
 use std::net::IpAddr;
 
@@ -21,8 +21,8 @@ use streamgauge_config::local_hostname;
 
 use crate::monitoring::Problem;
 
-/// Headers of every response. Scripts and styles come from this port alone, nothing may put the
-/// page into a frame, and the page tells other sites nothing.
+/// Security headers for every response. They allow scripts and styles only from this origin, forbid
+/// framing, and suppress the referrer.
 pub const HEADERS: [(HeaderName, &str); 4] = [
     (
         hyper::header::CONTENT_SECURITY_POLICY,
@@ -83,7 +83,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Applies the rule for `Host` also to senders.
+    /// Checks the `Host` rule. Unlike `check`, it makes no exception for telemetry senders.
     pub(super) fn check_host<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         let host = host_of(request);
         if self.is_allowed(host) {
@@ -98,7 +98,7 @@ impl Guard {
         })
     }
 
-    /// `host` may have a port.
+    /// Whether `host`, which may include a port, is an IP address or an allowed name.
     fn is_allowed(&self, host: &str) -> bool {
         let without_port = match host.rsplit_once(':') {
             Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,

@@ -1,9 +1,9 @@
-//! The HTTP port: the page, the API of [`crate::monitoring`], `/metrics`, the schema registry, the
-//! routes that write records, and probes for whatever runs the broker. The listeners for OTLP over
-//! gRPC share all but the connection with those routes.
+//! The HTTP port: the web UI, the API of [`crate::monitoring`], `/metrics`, the schema registry,
+//! the ingest routes and health probes. The listeners for OTLP over gRPC share everything except
+//! connection handling with the ingest routes.
 //!
-//! This folder has the sockets and the rules for browsers. `guard` refuses requests that other web
-//! pages send through a visitor's browser. What the answers say is decided in `monitoring`.
+//! This module handles sockets and browser security. `guard` rejects requests that other sites send
+//! through a user's browser. `monitoring` produces the content of API responses.
 
 mod assets;
 mod connection;
@@ -53,17 +53,18 @@ use guard::Guard;
 use ingest::Ingest;
 use visitor::Visitor;
 
-/// The most connections at a time. Each tab of a browser takes one for its stream, and some for a
-/// moment.
+/// The maximum number of open connections. Each browser tab holds one for its event stream, and
+/// opens a few more briefly.
 const CONNECTIONS_MAX: usize = 512;
-/// Connections that write records move to places of their own, and so never keep the page out.
+/// Connections that write records count against this separate limit, so they cannot lock out the
+/// UI.
 const INGEST_CONNECTIONS_MAX: usize = 2048;
 /// The largest body of a request that writes no records.
 const BODY_BYTES_MAX: usize = 1 << 20;
 const UPLOAD_BYTES_MAX: usize = 16 << 20;
-/// Prometheus 3 posts 256 alerts at a time.
+/// The largest body of posted alerts. Prometheus 3 posts 256 alerts at a time.
 const ALERTS_BYTES_MAX: usize = 4 << 20;
-/// A client has so long to send the head of a request, and as long again for the body.
+/// The time limit for a client to send a request's head, and again to send its body.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
 /// The head of a request may take this much memory.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -84,8 +85,8 @@ fn configured(config: &BrokerConfig) -> impl Iterator<Item = (&Listener, Protoco
     http.chain(grpc.map(|it| (it, Protocol::Grpc)))
 }
 
-/// Opens the listeners for HTTP, and then those for gRPC. If the default port for HTTP is in use,
-/// it binds a free one, and the caller reports that.
+/// Opens the HTTP listeners, followed by the gRPC listeners. If the default HTTP port is in use, it
+/// binds a free port instead, which the caller reports.
 pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, io::Error)> {
     let mut listeners = Vec::new();
     for (listener, protocol) in configured(config) {
@@ -106,7 +107,7 @@ pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, 
     Ok(listeners)
 }
 
-/// What all connections share.
+/// The state shared by all connections.
 struct Shared {
     broker: Arc<Broker>,
     gate: Gate,
@@ -117,7 +118,7 @@ struct Shared {
     stopping: watch::Receiver<bool>,
 }
 
-/// Serves until told to stop.
+/// Serves all listeners until `stopping` becomes true.
 pub async fn run(
     broker: Arc<Broker>,
     gate: Gate,
@@ -155,7 +156,7 @@ pub async fn run(
                 places.clone(),
             )
         });
-    // Dropping the set stops the task.
+    // Use a `JoinSet`, so that the task is aborted if this future is dropped.
     let mut preloading = JoinSet::new();
     if !shared.broker.node.config.http_listeners.is_empty() {
         preloading.spawn(monitoring::preload_dashboards(Arc::clone(&shared.broker)));
@@ -181,7 +182,7 @@ async fn run_one(
             logging::warn!(%address, "HTTP connection refused: too many connections");
             continue;
         };
-        // A response keeps its working memory until the client has read it.
+        // Drop stalled clients, because a response holds its working memory until it is read.
         #[cfg(target_os = "linux")]
         drop(socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(4 * REQUEST_TIME_MAX)));
         let shared = Arc::clone(&shared);
@@ -217,7 +218,7 @@ async fn open(
     protocol: Protocol,
     has_tls: bool,
 ) -> Option<(Stream, Visitor)> {
-    // Small answers should leave at once.
+    // Disable Nagle's algorithm, so that small responses are sent at once.
     drop(stream.set_nodelay(true));
     let (node, host) = (&shared.broker.node, address.ip());
     let stream = match protocol {
@@ -293,7 +294,8 @@ async fn ask(
 ) -> Result<Reply, Problem> {
     let host = shared.guard.check_host(&request);
     let (api_request, _memory) = read_api_request(request).await?;
-    // Only its body tells whether a POST to /api/v1/alerts sends alerts, or lists them.
+    // Enforce the `Host` check only here: posted alerts are exempt, and only the body shows whether
+    // a POST to `/api/v1/alerts` posts alerts or lists them.
     if !api_request.posts_alerts() {
         host?;
     }
@@ -318,7 +320,7 @@ async fn read_api_request(request: Request<Incoming>) -> Result<(ApiRequest, Adm
         BODY_BYTES_MAX
     };
     let content_type = head.headers.get(header::CONTENT_TYPE);
-    // Grafana sends the parameters of long queries in this way.
+    // Grafana sends the parameters of long queries as a form body.
     let is_form = !is_upload
         && !is_alerts
         && content_type.is_some_and(|value| value.as_bytes().starts_with(FORM.as_bytes()));
@@ -360,7 +362,7 @@ fn from_reply(reply: Reply) -> Response<Body> {
         Reply::Whole(answer) => return from_answer(answer),
         Reply::Streamed(chunks) => futures_util::stream::iter(chunks),
     };
-    // A fast reader must not keep the worker to itself.
+    // Yield before each chunk, so that a fast client cannot monopolise the worker thread.
     let frames = chunks.then(|chunk| async {
         tokio::task::yield_now().await;
         Ok(Frame::data(chunk))

@@ -1,4 +1,5 @@
-//! The schema registry's paths. Its clients expect their own content type and form of errors.
+//! The HTTP routes of the schema registry. Its clients expect its own content type and error
+//! format.
 
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -21,7 +22,7 @@ pub(super) async fn answer(
     caller: &Caller,
     mut request: Request<Incoming>,
 ) -> Answer {
-    // The body is JSON even if curl calls it a form.
+    // Remove the headers, so that the body is read as JSON even if curl labels it as a form.
     let headers = std::mem::take(request.headers_mut());
     let answering = async {
         let (api_request, _memory) = read_api_request(request).await?;
@@ -65,7 +66,7 @@ async fn ask(
     }
 }
 
-/// Lookups and compatibility tests use POST too, and change nothing.
+/// Whether a request modifies the registry. Lookups and compatibility tests use POST, but do not.
 fn is_change(api_request: &ApiRequest) -> bool {
     let path: Vec<&str> = api_request.path.iter().map(String::as_str).collect();
     !matches!(
@@ -74,7 +75,7 @@ fn is_change(api_request: &ApiRequest) -> bool {
     )
 }
 
-/// Answers a request that has not reached the registry.
+/// Builds a registry-style error for a request that failed before it reached the registry.
 pub(super) fn refusal(problem: Problem) -> Answer {
     let error = Error {
         error_code: problem.status.as_u16(),

@@ -1,13 +1,12 @@
-//! Results as a stream of events, each as it comes:
+//! Streams job results as server-sent events, each as soon as it is written:
 //!
 //! ```text
 //! id: 1204.998
 //! data: {"window_start":"2026-12-17T10:00:00.000Z",…}
 //! ```
 //!
-//! Browsers and other clients connect again by themselves and send the last id as `Last-Event-ID`.
-//! The stream then goes on from there. The event `retracted` has the key of a result that is taken
-//! back.
+//! Browsers and other clients reconnect automatically and send the last id as `Last-Event-ID`. The
+//! stream resumes from there. A `retracted` event carries the key of a retracted result.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,16 +26,16 @@ use super::{Body, Shared, from_answer, respond_with};
 use crate::monitoring::{self, ApiRequest};
 
 const EVENTS: &str = "text/event-stream";
-/// After so long without news, a comment shows the client that the broker is still there.
+/// After this long without a result, an SSE comment is sent as a keep-alive.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// A request for such a stream.
+/// A request for a stream of results.
 pub(super) struct Wanted {
     target: String,
     last_event: Option<String>,
 }
 
-/// Recognises `/api/topics/TOPIC/results/stream`, and `…/results` if the client wants events.
+/// Recognises `/api/topics/TOPIC/results/stream`, and `…/results` if `Accept` asks for events.
 pub(super) fn wanted<B>(request: &Request<B>) -> Option<Wanted> {
     let parts: Vec<&str> = request.uri().path().split('/').collect();
     let header = |name: &HeaderName| {
@@ -82,7 +81,7 @@ pub(super) async fn respond(
         };
         let (event, goes_on) = match event {
             Ok(event) => (event, true),
-            // The client connects again, and is then told why in full.
+            // End the stream with a comment. The client gets the full error when it reconnects.
             Err(reason) => (Bytes::from(format!(": {reason}\n\n")), false),
         };
         let state = goes_on.then_some((follower, stopping));
@@ -116,7 +115,7 @@ fn event(result: &FollowedResult) -> Bytes {
     };
     let head = format!("{name}id: {}\ndata: ", result.position);
     let mut event = Vec::from(head);
-    // Clients may have written JSON with line breaks. In a valid text, these are only white space.
+    // Remove line breaks, which would split the event. In valid JSON they are only white space.
     let text = result
         .text
         .iter()

@@ -1,7 +1,7 @@
-//! `/api/session`: signs a browser in and out, and tells it who its user is.
+//! `/api/session`: signs a browser in and out, and reports the current user.
 //!
-//! Scripts cannot read the session's cookie, and other sites cannot send it. It has no `Path`, so
-//! it applies to the folder of this route, also below the prefix of a proxy.
+//! The session cookie is `HttpOnly` and `SameSite=Strict`. It has no `Path`, so it applies to the
+//! parent path of this route, even behind a proxy that adds a prefix.
 
 use std::cell::LazyCell;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::visitor::{Visitor, knows_users, wrong_password};
 use super::{Body, REQUEST_TIME_MAX, Shared, from_answer};
 use crate::monitoring::{self, Problem, may_change_all, sessions};
 
-/// The body is read before the sender is known, so it must be small.
+/// The limit for a sign-in body. It is small, because the body is read before authentication.
 const BODY_BYTES_MAX: usize = 8 << 10;
 
 #[derive(Deserialize)]
@@ -30,7 +30,7 @@ struct SignIn {
     password: String,
 }
 
-/// The id of the session that a request names.
+/// Returns the session id from a request's cookie.
 pub(super) fn id_in(broker: &Broker, headers: &HeaderMap) -> Option<String> {
     let lines = headers.get_all(header::COOKIE).into_iter();
     let cookies = lines.flat_map(|line| line.to_str().unwrap_or_default().split(';'));
@@ -40,14 +40,14 @@ pub(super) fn id_in(broker: &Broker, headers: &HeaderMap) -> Option<String> {
     Some(id.to_owned())
 }
 
-/// All ports of a host share their cookies, so each cluster has its own name.
+/// The name of the session cookie. It differs by cluster, since all ports of a host share cookies.
 fn cookie_name(broker: &Broker) -> String {
     let controller = &broker.node.controller;
     let cluster = controller.read(|image| crc32fast::hash(image.cluster_id().as_bytes()));
     format!("streamgauge-{cluster:08x}")
 }
 
-/// `GET`
+/// `GET /api/session`: returns the current user and what they may do.
 pub(super) fn describe(
     broker: &Broker,
     visitor: &Visitor,
@@ -64,7 +64,7 @@ pub(super) fn describe(
     monitoring::json(&described).map(from_answer)
 }
 
-/// `POST`
+/// `POST /api/session`: checks the password, starts a session and sets its cookie.
 pub(super) async fn sign_in(
     shared: &Shared,
     visitor: &Visitor,
@@ -77,7 +77,7 @@ pub(super) async fn sign_in(
     let reading = Limited::new(body, BODY_BYTES_MAX).collect();
     let body = timeout(REQUEST_TIME_MAX, reading).await.ok();
     let body = body.and_then(|body| serde_json::from_slice(&body.ok()?.to_bytes()).ok());
-    // The parser's error could quote the password.
+    // Use a fixed message, because the parser's error could quote the password.
     let SignIn { user, password } =
         body.ok_or_else(|| Problem::bad_request("the body must have a user and a password"))?;
     let (policy, begun) = (broker.node.policy(), Instant::now());
@@ -86,12 +86,12 @@ pub(super) async fn sign_in(
     }
     let caller = Caller::new(Principal::user(&user), visitor.host);
     shared.gate.admit(&broker.node, &caller, "HTTP");
-    // The new cookie replaces the old one, which no sign-out could then end.
+    // End the previous session. Once its cookie is replaced, no sign-out could end it.
     if let Some(id) = &visitor.session {
         drop(sessions::end(broker, id).await);
     }
     let id = sessions::begin(broker, &shared.gate, &user, &policy).await;
-    // The origin also tells of TLS that a proxy has ended.
+    // Detect TLS from `Origin`, which also works if a proxy terminates TLS.
     let origin = head.headers.get(header::ORIGIN);
     let has_tls = origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
     let secure = if has_tls { "; Secure" } else { "" };
@@ -101,7 +101,7 @@ pub(super) async fn sign_in(
     Ok(response)
 }
 
-/// `DELETE`
+/// `DELETE /api/session`: ends the session and clears its cookie.
 pub(super) async fn sign_out(
     broker: &Broker,
     visitor: &Visitor,
@@ -114,7 +114,8 @@ pub(super) async fn sign_out(
     Ok(response)
 }
 
-/// Takes effect only for a route in the folder of the cookie, as `/api/session` and `/api/stream`.
+/// Clears the session cookie. This works only in responses to routes directly under `/api`, such as
+/// `/api/session` and `/api/stream`.
 pub(super) fn clear_cookie(broker: &Broker, response: &mut Response<Body>) {
     set_cookie(broker, response, "; Max-Age=0");
 }

@@ -1,17 +1,17 @@
-//! One stream of events for everything that a tab of the page shows.
+//! One stream of server-sent events for everything that a tab of the web UI shows.
 //!
-//! `GET /api/stream?watch=/api/jobs&watch=/api/alerts` answers these requests once a second, and
-//! sends each answer that has changed:
+//! `GET /api/stream?watch=/api/jobs&watch=/api/alerts` runs the watched requests once a second, and
+//! sends each response that has changed:
 //!
 //! ```text
 //! data: {"time_ms":1767268800000,"watch":0,"status":200,"body":[…]}
 //! ```
 //!
-//! `watch` is the position in the query. The time is the broker's, since the reader's clock may be
-//! wrong. After a while without news, it comes alone.
+//! `watch` is the index of the parameter in the query. `time_ms` is the broker's time, since the
+//! client's clock may be wrong. If nothing changes for a while, it is sent alone as a heartbeat.
 //!
-//! One stream is enough for a tab, because browsers allow only six connections to a server. The
-//! next answer is made when the last one has been taken, so a slow reader costs no memory.
+//! A tab uses a single stream, because browsers allow only six connections to a server. A response
+//! is computed only after the previous one was consumed, so a slow client costs no memory.
 
 use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -34,10 +34,10 @@ use crate::monitoring::memory::text_bytes;
 use crate::monitoring::{self, Answer, ApiRequest, Problem};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// After so long without news, the time alone shows the page that the broker is still there.
+/// After this long without a change, an event with only the time is sent as a heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const WATCHES_MAX: usize = 64;
-/// The watches of the page need no reservation.
+/// The memory that a watch may use without a reservation. It covers the web UI's own watches.
 const WATCH_FREE_BYTES: usize = 2 << 10;
 
 pub(super) fn respond(
@@ -101,7 +101,7 @@ fn watches(query: &str) -> Result<Vec<Watch>, Problem> {
 struct Watch {
     _memory: Reservation,
     api_request: ApiRequest,
-    /// The hash of the last answer.
+    /// The hash of the last response sent for this watch.
     sent: Option<u64>,
 }
 
@@ -109,14 +109,14 @@ struct Streaming {
     caller: Arc<Caller>,
     shared: Arc<Shared>,
     watches: Vec<Watch>,
-    /// The next watch to look at; after the last one, the stream rests.
+    /// The index of the next watch to poll. After the last one, the stream waits for the next tick.
     next: usize,
     ticks: Interval,
     sent_at: Instant,
 }
 
 impl Streaming {
-    /// `None` ends the stream, because the broker stops.
+    /// Waits for the next changed response or heartbeat. Returns `None` if the broker is stopping.
     async fn next_event(&mut self) -> Option<Vec<Bytes>> {
         let mut stopping = self.shared.stopping.clone();
         loop {
@@ -153,7 +153,8 @@ fn hash_of(answer: &Answer) -> u64 {
     hasher.finish()
 }
 
-/// The bodies are JSON in one line. They are not copied, since they hold their working memory.
+/// Formats a response, whose body is single-line JSON, as the parts of an event. The body is not
+/// copied, because it holds its own working memory reservation.
 fn event(number: usize, answer: &Answer) -> Vec<Bytes> {
     let (time_ms, status) = (clock::now_ms(), answer.status.as_u16());
     let head =

@@ -1,5 +1,5 @@
-//! Finds out who sends a request: by a password (Basic), a token (Bearer), the certificate of
-//! the connection, or the cookie of a session, in this order.
+//! Authenticates a request by a password (Basic), a token (Bearer), the client certificate, or a
+//! session cookie, in this order.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use super::Shared;
 use crate::monitoring::sessions::{self, Standing};
 use crate::monitoring::{self, ApiRequest, Problem};
 
-/// A stream of events ends at most so long after its visitor has lost the right to it.
+/// How often an event stream checks that its client is still authenticated and authorized.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The proofs that came with a request.
+/// The address and credentials of a request.
 #[derive(Clone)]
 pub(super) struct Visitor {
     pub host: IpAddr,
     pub certified: Option<Principal>,
     pub authorization: Option<HeaderValue>,
     pub session: Option<String>,
-    /// Set once that session is known to have ended.
+    /// Set if `session` turns out to have ended, so that the response clears its cookie.
     pub has_stale_cookie: Arc<AtomicBool>,
 }
 
@@ -71,14 +71,14 @@ impl Visitor {
         !password.is_empty() && checking.await
     }
 
-    /// Audits a failed login that has `begun` at that time, and delays the response.
+    /// Audits a failed login that started at `begun`, and returns a 401 after a delay.
     pub async fn refuse(&self, shared: &Shared, reason: String, begun: Instant) -> Problem {
         let node = &shared.broker.node;
         (shared.gate.refuse(node, self.host, reason.clone(), begun)).await;
         unknown(reason)
     }
 
-    /// Returns once the visitor is no longer that caller, or would get no answer to the request.
+    /// Returns once the visitor no longer authenticates as `caller`, or may not run `api_request`.
     pub async fn revoked(
         self,
         shared: Arc<Shared>,
@@ -87,7 +87,7 @@ impl Visitor {
     ) {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
-            // After its session, a visitor may still be admitted as anonymous.
+            // Compare principals: after its session ends, a visitor may be admitted as anonymous.
             let identified = self.identify(&shared).await;
             if !identified.is_ok_and(|now| now.principal == caller.principal) {
                 return;
@@ -129,7 +129,8 @@ impl Visitor {
     }
 }
 
-/// Where users mean nothing, `Authorization` may be meant for a proxy in front of the broker.
+/// Whether any setting depends on the user. If not, `Authorization` is ignored, since it may be
+/// meant for a proxy in front of the broker.
 pub(super) fn knows_users(broker: &Broker) -> bool {
     let security = &broker.node.config.security;
     security.http_login_required

@@ -1,4 +1,4 @@
-//! The metrics that clients push (KIP-714). Their names are the clients' own, behind a prefix.
+//! The metrics that clients push (KIP-714). They keep the clients' names, with a prefix.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use streamgauge_process::ids::to_base64;
 use super::families::{self as f, Kind};
 use super::text::Text;
 
-/// What clients say of themselves, in the order of the labels of `kafka_client_info`.
+/// The resource attributes that clients report, in the label order of `kafka_client_info`.
 const RESOURCE: [&str; 4] = [
     "group_id",
     "group_instance_id",
@@ -50,7 +50,7 @@ pub fn write(text: &mut Text<'_>, clients: &[Reporting], left_out: u64) {
     text.family(&f::CLIENT_VALUES_LEFT_OUT);
     text.value(&[], left_out);
 
-    // All values of a metric stand together.
+    // Group the values by metric, because those of one metric must be adjacent in the text.
     let mut metrics: BTreeMap<&str, Vec<(usize, &Reported)>> = BTreeMap::new();
     for (at, reporting) in clients.iter().enumerate() {
         for (name, reported) in &reporting.report.metrics {
@@ -62,7 +62,7 @@ pub fn write(text: &mut Text<'_>, clients: &[Reporting], left_out: u64) {
             continue;
         };
         let (name, kind) = match name.strip_suffix(TOTAL) {
-            // The text adds the suffix again.
+            // Strip the suffix of a counter, because `Text::foreign` adds it again.
             Some(base) if first.is_counter => (base, Kind::Counter),
             _ => (name, Kind::Gauge),
         };
@@ -79,7 +79,7 @@ pub fn write(text: &mut Text<'_>, clients: &[Reporting], left_out: u64) {
     }
 }
 
-/// A value's labels behind those that the broker gives it.
+/// Returns the labels that the broker adds (`own`), followed by the client's `labels`.
 fn with<'l>(own: [&'l str; 2], labels: &'l Labels) -> Vec<(&'l str, &'l str)> {
     let labels = labels.iter().map(|(name, value)| (&**name, &**value));
     OWN_LABELS.into_iter().zip(own).chain(labels).collect()

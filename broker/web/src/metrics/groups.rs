@@ -1,5 +1,5 @@
-//! The groups that this broker coordinates. Share groups have the series of consumer groups, so
-//! that every alert on lag covers them.
+//! Metrics of the groups that this broker coordinates. Share groups use the same series as consumer
+//! groups, so that every alert on lag covers them.
 
 use streamgauge_coordinators::group::classic::GroupState;
 use streamgauge_node::services::group_progress::{GroupProgress, GroupType, PartitionProgress};
@@ -22,7 +22,7 @@ pub fn write_as_exporter(text: &mut Text<'_>, groups: &[GroupProgress], now_ms: 
     });
     text.family(&f::GROUP_OFFSET_SUM);
     each_topic(groups, |labels, partitions| {
-        // A client may set any offset.
+        // Saturate the sum, because a client may commit any offset.
         let add = |sum: i64, it: &PartitionProgress| Some(sum.saturating_add(it.offset?));
         if let Some(sum) = partitions.iter().try_fold(0, add) {
             text.value(labels, sum);
@@ -36,7 +36,7 @@ pub fn write_as_exporter(text: &mut Text<'_>, groups: &[GroupProgress], now_ms: 
     });
     text.family(&f::GROUP_LAG_SUM);
     each_topic(groups, |labels, partitions| {
-        // With an unknown lag, a sum would be too small.
+        // Omit the sum if any lag is unknown, because it would be too small.
         let lags = partitions.iter().map(PartitionProgress::records);
         if let Some(sum) = lags.sum::<Option<i64>>() {
             text.value(labels, sum);

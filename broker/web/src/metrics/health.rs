@@ -1,5 +1,5 @@
-//! The broker itself: threads, requests, memory and disk, and the cluster if this broker is its
-//! controller.
+//! Metrics of the broker's threads, requests, memory and disk, and of the cluster if this broker is
+//! its controller.
 
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_node::services::Broker;
@@ -11,11 +11,11 @@ use super::process::{self, Disk, Process};
 use super::text::Text;
 use crate::availability::{all_topics, live_leader};
 
-/// Kafka's numbers of a broker's state (`BrokerState`).
+/// The values of Kafka's `BrokerState`.
 const RUNNING: i32 = 3;
 const STOPPING: i32 = 6;
 
-/// What the controller counts.
+/// Cluster-wide counts, which only the active controller reports.
 #[derive(Default)]
 struct Cluster {
     topics: usize,
@@ -47,7 +47,7 @@ impl Cluster {
     }
 }
 
-/// The brokers that are alive. Only the controller tells.
+/// Writes the metrics of live brokers, if this broker is the active controller.
 pub fn write_as_exporter(text: &mut Text<'_>, node: &Node) {
     if !node.controller.is_active() {
         return;

@@ -1,4 +1,4 @@
-//! The aggregations that this broker runs.
+//! Metrics of the jobs that this broker runs.
 
 use streamgauge_diagnostics::WarningKind;
 use streamgauge_jobs::limits::usages;
@@ -18,10 +18,10 @@ const STATES: [(JobState, &str); 5] = [
     (JobState::Paused, "paused"),
 ];
 
-/// Reads a value of a job, if there is one.
+/// Extracts a metric's value from a job's status. `None` omits the series.
 type Read = fn(&JobStatus) -> Option<Value>;
 
-/// `now_ms` is the clock by which the jobs' event time is judged.
+/// Writes the metrics of the jobs on this broker. Watermark delays are measured against `now_ms`.
 pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
     jobs.retain(|job| job.state != JobState::Elsewhere);
     for job in &mut jobs {
@@ -39,7 +39,7 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
             Some(Value::from(delay_ms as f64 / 1_000.0))
         }),
         (&f::JOB_LAG, |job| {
-            // Before it has begun to read the source, the job does not know its lag.
+            // The lag is unknown until the job has started to read its source.
             let is_known = !job.sources.is_empty();
             is_known.then(|| job.summary().lag.into())
         }),
@@ -100,8 +100,8 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
     }
 }
 
-/// The sum over the parts of the merge stage. There is none before the first has started: counters
-/// would fall back to 0.
+/// Sums a count over a job's merge tasks. Returns `None` until the first one has started, so that
+/// counters do not drop back to 0.
 fn sum(job: &JobStatus, count: fn(&MergeStatus) -> u64) -> Option<Value> {
     let merges = job.merges.values();
     (!job.merges.is_empty()).then(|| Value::from(merges.map(count).sum::<u64>()))

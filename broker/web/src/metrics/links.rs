@@ -1,4 +1,4 @@
-//! This broker's part of each link.
+//! Metrics of this broker's part of each cluster link.
 
 use streamgauge_links::status;
 use streamgauge_node::services::Broker;

@@ -1,8 +1,8 @@
-//! `/metrics`: what this broker counts, as text for Prometheus.
+//! `/metrics`: this broker's metrics in Prometheus' text format.
 //!
-//! [`families`] is the table of all metrics. A broker tells only of what it leads, coordinates or
-//! runs itself, so sums over all brokers are right. The text is written on a thread of its own and
-//! in small pieces, and no lock is held for longer than it takes to copy a list.
+//! [`families`] is the table of all metrics. A broker reports only on what it leads, coordinates or
+//! runs itself, so sums over all brokers are correct. The text is written on a separate thread in
+//! small chunks, and no lock is held for longer than it takes to copy a list.
 
 mod clients;
 pub mod families;
@@ -38,20 +38,20 @@ pub use topics::Topics;
 
 /// How many clients may read the metrics at a time.
 pub const SCRAPES_MAX: usize = 2;
-/// How long a client waits for its turn, and then for the coordinators of consumer groups.
+/// How long a scrape waits for its permit, and then for the group coordinators.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A notifier that is still loading does not hold up the other metrics for longer than this.
+/// How long a scrape waits for the notifier, which may still be loading.
 const NOTIFIER_PATIENCE: Duration = Duration::from_secs(1);
-/// A client must have taken the whole text by then.
+/// The time limit for a client to read the whole response.
 const READ_TIME_MAX: Duration = Duration::from_secs(60);
-/// Pieces that wait for the client.
+/// The maximum number of chunks queued for the client.
 const PIECES_MAX: usize = 4;
 
-/// Stands at the end of a text that was cut off. Prometheus then refuses all of it, and does not
-/// take the missing metrics for gone.
+/// Appended to a truncated response. Prometheus then rejects the whole scrape, instead of treating
+/// the missing metrics as gone.
 const CUT_OFF: &[u8] = b"\n! cut off: the client has not taken the text in time\n";
 
-/// The text on its way.
+/// A scrape in progress, which yields the response in chunks.
 pub struct Scrape {
     pieces: mpsc::Receiver<Piece>,
     is_over: bool,
@@ -63,7 +63,8 @@ enum Piece {
     End,
 }
 
-/// Begins to write the text. Fails with the reason if the broker is too busy.
+/// Starts writing the metrics on a blocking thread. Fails with the reason if the broker is too
+/// busy.
 pub async fn scrape(broker: &Arc<Broker>, format: Format) -> Result<Scrape, &'static str> {
     let place = timeout(PATIENCE, Arc::clone(&broker.scrapes).acquire_owned()).await;
     let Ok(Ok(place)) = place else {
@@ -87,7 +88,7 @@ pub async fn scrape(broker: &Arc<Broker>, format: Format) -> Result<Scrape, &'st
     })
 }
 
-/// Writes everything, as fast as the client takes it.
+/// Writes all metrics to `pieces`, blocking whenever the client falls behind.
 fn write(
     broker: &Broker,
     groups: &[GroupProgress],

@@ -1,4 +1,4 @@
-//! Metrics as records, in the shape that data points get when they arrive over OTLP.
+//! Encodes metrics as records, in the same shape as data points ingested over OTLP.
 //!
 //! ```text
 //! key    kafka_consumergroup_lag_sum/5d1c0e7a9b3f2a44
@@ -21,11 +21,11 @@ use streamgauge_protocol::compression::Compression;
 use super::families::{Family, Kind};
 use super::text::{Label, Value};
 
-/// The most series of a broker in one sample.
+/// The maximum number of series in one sample of a broker.
 pub const SERIES_MAX: usize = 10_000;
 /// A series with a longer label is left out, since a truncated name could be that of another.
 const LABEL_BYTES_MAX: usize = 1_024;
-/// Before compression.
+/// The size, before compression, at which a new batch is started.
 const BATCH_BYTES: usize = 512 << 10;
 const SERVICE: &str = "streamgauge";
 
@@ -55,7 +55,7 @@ struct Point<'a> {
     name: &'a str,
     #[serde(rename = "type")]
     kind: &'a str,
-    /// The fields of the type.
+    /// The fields that are specific to the metric's type.
     #[serde(flatten)]
     fields: Json,
     attributes: BTreeMap<&'a str, Json>,
@@ -64,7 +64,7 @@ struct Point<'a> {
 }
 
 impl Points {
-    /// Counters count from `started_at_ms`.
+    /// Starts a sample at `time_ms`. `started_at_ms` is the start time of cumulative metrics.
     pub fn new(broker: i32, started_at_ms: i64, time_ms: i64) -> Points {
         let in_nanoseconds = |ms| Time::new(ms).to_string().replace('Z', "000000Z");
         Points {
@@ -114,7 +114,7 @@ impl Points {
         self.push(family, "histogram", labels, fields);
     }
 
-    /// Returns the record batches, and the number of series that found no room.
+    /// Returns the record batches, and the number of series omitted because of the limits.
     pub fn finish(mut self) -> Result<(Vec<Bytes>, usize), String> {
         self.push(&LEFT_OUT, "gauge", &[], json!({ "value": self.left_out }));
         self.batches.push(self.batch);
@@ -166,7 +166,7 @@ impl Points {
     }
 }
 
-/// Points repeat most of their text.
+/// Starts a batch with LZ4 compression, because points repeat most of their text.
 fn new_batch() -> BatchBuilder {
     BatchBuilder::new().compression(Compression::Lz4)
 }

@@ -1,14 +1,14 @@
-//! What the system knows of this process and its disk.
+//! Reads the resource usage of this process and its disk from the operating system.
 
 use std::fs;
 use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
-/// The unit of processor times in `/proc`, the same on all of Linux.
+/// The unit of CPU times in `/proc`, which is the same on all Linux systems.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Numbers are 0 on systems without `/proc`, such as macOS.
+/// The CPU and memory usage of this process. All values are 0 without `/proc`, as on macOS.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Process {
     pub cpu_seconds: f64,
@@ -34,9 +34,9 @@ impl Process {
     }
 }
 
-/// The time in programs and in the kernel, from `/proc/self/stat`.
+/// Returns the user plus system CPU time, given the text of `/proc/self/stat`.
 fn cpu_seconds(stat: &str) -> f64 {
-    // The program's name stands in brackets, and may have spaces and brackets itself.
+    // Skip the program's name, which is in parentheses and may contain spaces and parentheses.
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let times = fields.split_whitespace().skip(11).take(2);
     let ticks: f64 = times.filter_map(|ticks| ticks.parse::<f64>().ok()).sum();
@@ -51,7 +51,7 @@ pub fn open_files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// The space of a disk.
+/// The total and free space of a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Disk {
     pub size_bytes: u64,

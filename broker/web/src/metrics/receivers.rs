@@ -1,4 +1,4 @@
-//! The receivers of alerts, on the broker that sends the notifications.
+//! Metrics of alert receivers, reported by the broker that sends the notifications.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Appends this broker's metrics to the metrics topic, where jobs and queries read them.
 //!
-//! A sample has the series of `/metrics`, except those of single partitions, summaries, and what
-//! clients push. One that cannot be appended is dropped, because the next one supersedes it.
+//! A sample has the series of `/metrics`, except per-partition series, summaries, and metrics that
+//! clients push. A sample that cannot be appended is dropped, because the next one supersedes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use super::text::{Format, Text};
 use super::{NOTIFIER_PATIENCE, PATIENCE, Topics, groups, health, jobs, links, receivers};
 
 const SAMPLE_TIME_MAX: Duration = Duration::from_secs(15);
-/// Nothing is appended once less than this, and less than a twentieth of the disk, is available.
-/// The last space is for the topics that the cluster needs in order to recover.
+/// Sampling pauses if the free disk space is below both this and 5% of the disk. The remaining
+/// space is kept for the topics that the cluster needs in order to recover.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
-/// A failure is logged once it has lasted so many samples. A change of leader costs one or two.
+/// Log a warning once this many samples in a row have failed. A leader change costs one or two.
 const FAILURES_LOGGED_AT: usize = 3;
 
-/// Runs until the broker stops.
+/// Appends a sample at every interval until the broker stops.
 pub async fn run(broker: Arc<Broker>) {
     let config = broker.node.config.self_monitoring();
     let interval_ms = config.metrics_topic_interval_ms;
@@ -36,10 +36,10 @@ pub async fn run(broker: Arc<Broker>) {
         return;
     }
     let (mut failures, mut was_complete) = (0, true);
-    // The first sample comes a whole interval after the start, when groups and jobs have loaded.
+    // Wait at least one interval before the first sample, so that groups and jobs have loaded.
     let mut earliest_ms = interval_ms;
     loop {
-        // All brokers sample at multiples of the interval, so each window has as many of each.
+        // Sample at multiples of the interval, so a window has equally many from each broker.
         let wait_ms = earliest_ms + (-clock::now_ms() - earliest_ms).rem_euclid(interval_ms);
         earliest_ms = interval_ms / 2;
         tokio::select! {
@@ -70,7 +70,7 @@ pub async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Returns the number of series that were left out.
+/// Takes a sample and appends it. Returns the number of series that were left out.
 async fn record(broker: &Arc<Broker>) -> Result<usize, String> {
     let (node, now_ms) = (&broker.node, clock::now_ms());
     if let Some(disk) = broker.notifier.machine().disk
@@ -89,7 +89,7 @@ async fn record(broker: &Arc<Broker>) -> Result<usize, String> {
                     streamgauge.metrics.topic.interval.ms to 0"
             .to_owned());
     }
-    // The other metrics matter most when a coordinator or the notifier does not answer.
+    // Ignore timeouts: the other metrics matter most when a coordinator or the notifier hangs.
     let groups = timeout(PATIENCE, group_progress::of_groups_here(broker)).await;
     let groups = groups.unwrap_or_default();
     let receivers = timeout(NOTIFIER_PATIENCE, broker.notifier.health()).await;
@@ -105,7 +105,8 @@ async fn record(broker: &Arc<Broker>) -> Result<usize, String> {
     Ok(left_out)
 }
 
-/// The series that grow with the number of groups, jobs and topics come last, in case of the limit.
+/// Encodes the metrics as record batches. Series that grow with the number of groups, jobs and
+/// topics come last, so that they are the ones dropped at `SERIES_MAX`.
 fn sample(
     broker: &Broker,
     groups: &[GroupProgress],

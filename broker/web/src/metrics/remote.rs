@@ -1,4 +1,4 @@
-//! Tiered storage: what this broker's partitions have in the store, and how the store serves it.
+//! Tiered storage metrics: this broker's data in the object store, and its traffic to the store.
 
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::save_points;
@@ -73,7 +73,7 @@ struct Sizes {
     waiting_bytes: u64,
 }
 
-/// `None` if this broker leads no partition of the topic.
+/// Sums the remote and pending bytes of the partitions that this broker leads, or `None` if none.
 fn sizes(topic: &TopicHandle, interval_ms: i64) -> Option<Sizes> {
     let config = topic.config();
     let mut sizes: Option<Sizes> = None;
@@ -89,8 +89,8 @@ fn sizes(topic: &TopicHandle, interval_ms: i64) -> Option<Sizes> {
     sizes
 }
 
-/// What the partition's archiver would upload now. The part of the active segment is estimated from
-/// its offsets, since a scrape must not read the disk.
+/// The bytes that the partition's archiver is due to upload. The active segment's share is
+/// estimated from its offsets, since a scrape must not read the disk.
 fn due_bytes(partition: &PartitionHandle, config: &TopicConfig, interval_ms: i64) -> u64 {
     let (view, now_ms) = (partition.view(), clock::now_ms());
     let log = view.reader();

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use super::process::Process;
 use crate::freshness::Freshness;
 
-/// Runs until the broker stops.
+/// Takes samples until the broker stops.
 pub async fn run(broker: Arc<Broker>) {
     let began = Instant::now();
     let mut before = read(&broker, began).await;
@@ -42,8 +42,8 @@ pub async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// All brokers take their samples at multiples of the interval. A sample may come a little early or
-/// late, but never twice for the same multiple.
+/// The time until the next sample. All brokers sample at multiples of the interval. A sample may be
+/// slightly early or late, but is never taken twice for the same multiple.
 fn until_next(now_ms: i64) -> Duration {
     let wait_ms = nearest(now_ms) + SAMPLE_INTERVAL_MS - now_ms;
     Duration::from_millis(wait_ms.unsigned_abs())
@@ -54,12 +54,12 @@ fn nearest(now_ms: i64) -> i64 {
     shifted - shifted.rem_euclid(SAMPLE_INTERVAL_MS)
 }
 
-/// Sums since the broker started.
+/// A snapshot of the counters, which are cumulative since the broker started.
 struct Totals {
     at: Instant,
-    /// What clients have written.
+    /// The number of records that clients have written.
     records_in: u64,
-    /// By derived topic. A job brings its count along when it comes to this broker.
+    /// Result counts by derived topic. A job that moves to this broker keeps its earlier count.
     results: HashMap<String, u64>,
     behind_ms: i64,
     requests: u64,
@@ -74,7 +74,7 @@ struct Totals {
 
 async fn read(broker: &Arc<Broker>, began: Instant) -> Option<Totals> {
     let (broker, runtime) = (Arc::clone(broker), Handle::current());
-    // With very many topics this takes some milliseconds.
+    // Use a blocking thread, because this takes some milliseconds with very many topics.
     let reading = tokio::task::spawn_blocking(move || Totals::read(&broker, &runtime, began));
     reading.await.ok()
 }
@@ -130,11 +130,11 @@ impl Totals {
         }
     }
 
-    /// `sync_ms` is the last known time of a sync.
+    /// Computes the rates since `before`. `sync_ms` is the sync latency to report if no sync ran.
     fn since(&self, before: &Totals, sync_ms: f64) -> Sample {
         let passed = self.at.duration_since(before.at).as_secs_f64().max(0.001);
         let rate = |count: u64| count as f64 / passed;
-        // Without a count from before, a job has just come here.
+        // A job without a previous count has just started on this broker, so it adds 0.
         let results = self.results.iter().map(|(topic, count)| {
             let known = before.results.get(topic);
             known.map_or(0, |before| count.saturating_sub(*before))

@@ -1,4 +1,4 @@
-//! What this broker delivers to share groups.
+//! Metrics of this broker's deliveries to share groups.
 
 use streamgauge_node::services::Broker;
 

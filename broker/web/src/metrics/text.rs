@@ -6,8 +6,8 @@
 //! kafka_consumergroup_lag{consumergroup="billing",topic="orders",partition="0"} 17
 //! ```
 //!
-//! The formats differ in small things: OpenMetrics names the family of a counter without `_total`,
-//! and ends with `# EOF`.
+//! The formats differ slightly: OpenMetrics names the family of a counter without `_total`, and
+//! ends with `# EOF`.
 
 use std::fmt::Write;
 
@@ -17,12 +17,12 @@ use streamgauge_process::meters::{BOUNDS_NS, Recorded, seconds};
 use super::families::{Family, Kind};
 use super::points::Points;
 
-/// Text is handed on in pieces of about this size.
+/// Text is passed to the sink in chunks of about this size.
 const PIECE_BYTES: usize = 64 << 10;
-/// Lines are short, except for those with names of topics and groups that are as long as possible.
+/// Spare capacity for a chunk's last line, which is long if topic and group names are.
 const LINE_BYTES: usize = 4 << 10;
 
-/// The label of series for single partitions.
+/// The label that marks a per-partition series.
 const PARTITION: &str = "partition";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl Format {
 /// The value of a label.
 #[derive(Debug, Clone, Copy)]
 pub enum Label<'a> {
-    /// A label without text is left out.
+    /// A label with empty text is omitted.
     Text(&'a str),
     Number(i64),
 }
@@ -80,21 +80,22 @@ impl From<i32> for Label<'_> {
     }
 }
 
-/// Takes the finished pieces. Returns false if nobody wants more.
+/// Receives each finished chunk of text. Returns false if no more text is wanted.
 pub type Sink<'a> = &'a mut dyn FnMut(Bytes) -> bool;
 
-/// Writes families one after another.
+/// A writer that formats metric families one after another.
 pub struct Text<'a> {
     format: Format,
     /// Whether families with a series for each partition are written.
     partitions: bool,
     family: Option<&'static Family>,
-    /// The family's head is written with its first value, so that none is without values.
+    /// Whether the family's `HELP` and `TYPE` lines are written. They wait for its first value, so
+    /// that empty families are omitted.
     has_head: bool,
     written: BytesMut,
     sink: Sink<'a>,
     is_wanted: bool,
-    /// Takes the values instead of the sink.
+    /// If set, values are recorded here instead of being written to the sink.
     points: Option<&'a mut Points>,
 }
 
@@ -112,7 +113,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Passes numbers and histograms on as data points, and writes no text.
+    /// Records numbers and histograms in `points` instead of writing text.
     pub(super) fn diverted_to(self, points: &'a mut Points) -> Self {
         Self {
             is_wanted: false,
@@ -128,7 +129,7 @@ impl<'a> Text<'a> {
         self.has_head = false;
     }
 
-    /// Writes a value of the family. There is a label for each that the family names.
+    /// Writes a value of the current family. `labels` has a value for each of the family's labels.
     pub fn value(&mut self, labels: &[Label<'_>], value: impl Into<Value>) {
         if let (Some(points), Some(family)) = (&mut self.points, self.family) {
             return points.number(family, labels, value.into());
@@ -140,7 +141,7 @@ impl<'a> Text<'a> {
         self.line(suffix, labels, None, value.into());
     }
 
-    /// Writes times as a histogram in seconds.
+    /// Writes durations as a histogram in seconds.
     pub fn histogram(&mut self, labels: &[Label<'_>], times: &Recorded) {
         if let (Some(points), Some(family)) = (&mut self.points, self.family) {
             return points.histogram(family, labels, times);
@@ -155,8 +156,8 @@ impl<'a> Text<'a> {
         self.line("_count", labels, None, count.into());
     }
 
-    /// Writes times as a summary in milliseconds: quantiles of `recent` times, sum and count of
-    /// all.
+    /// Writes durations as a summary in milliseconds: quantiles of `recent`, sum and count of
+    /// `all`.
     pub fn summary_ms(&mut self, labels: &[Label<'_>], recent: &Recorded, all: &Recorded) {
         for share in QUANTILES {
             if let Some(quantile) = recent.quantile(share) {
@@ -168,7 +169,8 @@ impl<'a> Text<'a> {
         self.line("_count", labels, None, all.count().into());
     }
 
-    /// Writes a whole family that is not in the table, with its labels by name.
+    /// Writes a whole family that is not declared in `families`. Labels are pairs of name and
+    /// value.
     pub fn foreign<'v>(
         &mut self,
         name: &str,
@@ -206,7 +208,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Writes the end. Returns false if the text was not wanted to its end.
+    /// Finishes the text and flushes it. Returns false if the sink stopped accepting it early.
     pub fn end(mut self) -> bool {
         if self.format == Format::OpenMetrics {
             self.put("# EOF\n");
@@ -266,7 +268,7 @@ impl<'a> Text<'a> {
     }
 
     fn head(&mut self, name: &str, kind: Kind, help: &str) {
-        // OpenMetrics has the suffix of counters in the lines of values only.
+        // OpenMetrics puts a counter's `_total` suffix only on sample lines, not on these.
         let suffix = match (kind, self.format) {
             (Kind::Counter, Format::Prometheus) => "_total",
             _ => "",
@@ -300,7 +302,7 @@ impl<'a> Text<'a> {
             f64::INFINITY => self.put("+Inf"),
             f64::NEG_INFINITY => self.put("-Inf"),
             _ if number.is_nan() => self.put("NaN"),
-            // Memory does not refuse to be written.
+            // Writing to an in-memory buffer cannot fail.
             _ => {
                 let _ = write!(self.written, "{number}");
             }
@@ -323,10 +325,10 @@ impl<'a> Text<'a> {
     }
 }
 
-/// The quantiles that the JMX exporter has.
+/// The same quantiles as the JMX exporter reports.
 const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
 
-/// A number in the text.
+/// The numeric value of a series.
 #[derive(Debug, Clone, Copy)]
 pub enum Value {
     Whole(i64),

@@ -1,4 +1,4 @@
-//! Topics, their partitions and their traffic, and what this broker does for them.
+//! Metrics of topics, their partitions and their traffic on this broker.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use super::families::{self as f, Family};
 use super::text::{Text, Value};
 use crate::availability::all_topics;
 
-/// A metric, and how its values are read.
+/// A metric family, and the function that reads its value from a `T`.
 type Column<T> = (&'static Family, fn(&T) -> Value);
 
-/// The replicas on this broker, at one moment.
+/// A snapshot of the topics and replicas on this broker.
 pub struct Topics {
-    /// In the order of their names, as all that follows.
+    /// Sorted by topic name, as is `replicas`.
     topics: Vec<Seen>,
     replicas: Vec<Replica>,
     traffic: Traffic,
@@ -44,7 +44,7 @@ struct Led {
     high_watermark: i64,
     replicas: usize,
     in_sync: usize,
-    /// `min.insync.replicas`, but not more than there are replicas.
+    /// `min.insync.replicas`, capped at the number of replicas.
     in_sync_min: usize,
     is_preferred: bool,
 }
@@ -129,14 +129,14 @@ impl Topics {
             .filter_map(|replica| replica.led.as_ref())
     }
 
-    /// How many partitions this broker leads, how many replicas it has, and of how many led
-    /// partitions not all replicas are in sync.
+    /// Returns this broker's numbers of led partitions, replicas, and under-replicated led
+    /// partitions.
     pub fn counts(&self) -> (usize, usize, usize) {
         let behind = self.led().filter(|led| led.is_under_replicated());
         (self.led().count(), self.replicas.len(), behind.count())
     }
 
-    /// Writes the families that kafka_exporter has.
+    /// Writes the metric families that match those of `kafka_exporter`.
     pub fn write_as_exporter(&self, text: &mut Text<'_>, broker: i32) {
         text.family(&f::TOPIC_PARTITIONS);
         for topic in self.topics.iter().filter(|topic| topic.leads_first) {
@@ -157,7 +157,7 @@ impl Topics {
         });
     }
 
-    /// Writes the families that Kafka has.
+    /// Writes the metric families that match Kafka's own broker metrics.
     pub fn write_as_kafka(&self, text: &mut Text<'_>) {
         let traffic: [Column<Traffic>; 7] = [
             (&f::RECORDS_IN, |traffic| traffic.records_in.into()),

@@ -1,9 +1,9 @@
-//! Decides who may make which request.
+//! Authorizes requests to the HTTP API.
 //!
-//! Viewers (`http.viewers`) see everything and change nothing. For all others the ACLs count, and a
-//! request needs the rights that a Kafka client would need to find the answer. A request that has
-//! no line here needs the most. [`check_may_change`] comes before the ACLs, on every HTTP route
-//! that changes something.
+//! Viewers (`http.viewers`) may read everything and change nothing. For all others the ACLs apply,
+//! and a request needs the permissions that a Kafka client would need to get the same data. A route
+//! that is not listed here gets the strictest check. [`check_may_change`] runs before the ACLs, on
+//! every HTTP route that changes something.
 
 use std::sync::Arc;
 
@@ -17,20 +17,20 @@ use streamgauge_security::{Caller, Principal, Resource, Rights};
 use super::workbench::Route;
 use super::{Answer, ApiRequest, Problem, json};
 
-/// The routes that check a draft, and store nothing.
+/// The routes that only validate a draft, and so do not count as changes.
 const PREVIEWS: [[&str; 3]; 2] = [
     ["api", "dashboards", "preview"],
     ["api", "silences", "preview"],
 ];
 
-/// The rights by which answers are cut to what the caller may see.
+/// The permissions used to filter responses down to what the caller may see.
 pub(super) fn rights_to_see(broker: &Broker, caller: &Arc<Caller>) -> Rights {
     broker
         .node
         .rights(&broker.node.policy(), &reader(broker, caller), "HTTP")
 }
 
-/// The caller whose rights count for reading.
+/// The caller whose permissions apply to reads. Viewers read with the broker's own.
 pub(super) fn reader(broker: &Broker, caller: &Arc<Caller>) -> Arc<Caller> {
     match is_viewer(broker, caller) {
         true => Caller::broker(),
@@ -47,14 +47,14 @@ pub(crate) fn is_viewer(broker: &Broker, caller: &Caller) -> bool {
         .contains(&caller.principal)
 }
 
-/// Refuses the callers who may change nothing over HTTP, whatever the ACLs say.
+/// Rejects callers that may make no changes over HTTP, regardless of the ACLs.
 pub(crate) fn check_may_change(broker: &Broker, caller: &Caller) -> Result<(), Problem> {
     let principal = &caller.principal;
     if is_viewer(broker, caller) {
         let reason = format!("{principal} is a viewer, and may change nothing");
         return Err(forbidden(reason));
     }
-    // A page that is open to all must not become a way around the logins of the Kafka listeners.
+    // Reject anonymous changes if all Kafka listeners need a login, which HTTP must not bypass.
     let mut listeners = broker.node.config.security.listeners.iter();
     if *principal == Principal::anonymous() && !listeners.any(|open| open.admits_strangers()) {
         let reason = "writing records, like any change, needs a login, as on the Kafka \
@@ -64,13 +64,13 @@ pub(crate) fn check_may_change(broker: &Broker, caller: &Caller) -> Result<(), P
     Ok(())
 }
 
-/// True if no permission limits the caller's changes.
+/// True if the caller may make any change, without restriction by ACLs.
 pub(crate) fn may_change_all(broker: &Broker, caller: &Arc<Caller>) -> bool {
     check_may_change(broker, caller).is_ok() && rights_to_see(broker, caller).are_unlimited()
 }
 
-/// `GET /api/permissions?topic=&group=`: the changes that the caller may make, so that the page
-/// offers no others. The route of each change checks again.
+/// `GET /api/permissions?topic=&group=`: the changes that the caller may make, so that the web UI
+/// offers no others. Each change is authorized again by its own route.
 pub(super) fn permissions(
     broker: &Broker,
     caller: &Arc<Caller>,
@@ -81,7 +81,7 @@ pub(super) fn permissions(
     let may = |operation, resource| may_change && rights.allow(operation, resource);
     let [topic, group] = ["topic", "group"].map(|it| request.parameter(it).unwrap_or_default());
     let (topic, group) = (Resource::Topic(topic), Resource::Group(group));
-    // The name of a new topic is not known yet. Each prefix matches itself.
+    // The new topic's name is not known yet, so try each ACL's name. A prefix matches itself.
     let mut names = policy.acls.iter().map(|acl| Resource::Topic(&acl.name));
     let may_create =
         may(Create, Resource::Cluster) || may(Create, topic) || names.any(|name| may(Create, name));
@@ -103,7 +103,7 @@ fn forbidden(reason: String) -> Problem {
     }
 }
 
-/// Whether the request changes something. Prometheus' API takes queries by POST, too.
+/// Whether the request changes something. A POST to Prometheus' query API does not.
 pub(super) fn is_change(request: &ApiRequest) -> bool {
     match Route::of(request) {
         Some(route) => route.is_change(),
@@ -117,7 +117,7 @@ pub(super) fn is_change(request: &ApiRequest) -> bool {
     }
 }
 
-/// Fails if a change asks for a dry run that its route would ignore.
+/// Whether the request is a dry run. Fails if it asks for one on a route that would ignore it.
 pub(super) fn is_dry_run(request: &ApiRequest) -> Result<bool, Problem> {
     match request.parameter("dry_run").filter(|_| is_change(request)) {
         None | Some("false") => Ok(false),
@@ -138,8 +138,8 @@ pub fn authorize(
         check_may_change(broker, caller)?;
     }
     let rights = rights_to_see(broker, caller);
-    // The Kafka APIs that the workbench calls check the rights themselves. But these two routes
-    // first look at the topic's partitions.
+    // Workbench routes are authorized by the Kafka APIs that they call. `Tail` and `Records` are
+    // also checked here, because they first inspect the topic's partitions.
     let is_checked =
         Route::of(request).is_some_and(|it| !matches!(it, Route::Tail | Route::Records));
     if rights.are_unlimited() || is_checked {
@@ -152,16 +152,17 @@ pub fn authorize(
     };
     let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
     match path.as_slice() {
-        // As for a pause or a reset.
+        // Accepting a gap needs the same permission as pausing or resetting the job.
         ["api", "jobs", topic, "accept-gap"] => {
             need(Operation::AlterConfigs, Resource::Topic(topic))
         }
-        // A sender must not need the right to change ACLs. Clients cannot produce to this topic.
+        // Posting alerts needs Write on this topic, not Alter on the cluster, which would also
+        // allow changing ACLs. Clients cannot produce to the topic directly.
         _ if request.posts_alerts() => need(Operation::Write, Resource::Topic(ALERT_STATE_TOPIC)),
         _ if is_change(request) => need(Alter, Resource::Cluster),
-        // `/readyz` tells anybody about the majority.
+        // No permission is needed. `/readyz` already shows anybody whether there is a majority.
         ["api", "permissions" | "quorum"] => Ok(()),
-        // These lists leave out what the caller may not see.
+        // No permission is needed, because these lists omit what the caller may not see.
         ["api", "topics" | "derived" | "jobs"] => Ok(()),
         ["api", "topics", topic] => need(Describe, Resource::Topic(topic)),
         [
@@ -172,7 +173,7 @@ pub fn authorize(
             | "incomplete" | "chart" | "panel",
             ..,
         ] => need(Read, Resource::Topic(topic)),
-        // These show records of the source.
+        // These routes show source records, so they need Read on the sources of all versions.
         ["api", "topics", topic, "window", ..] | ["api", "jobs", topic, ..] => {
             need(Describe, Resource::Topic(topic))?;
             let versions = broker
@@ -202,7 +203,7 @@ pub fn authorize(
             "summary" | "brokers" | "partitions" | "groups" | "dashboards" | "links",
             ..,
         ] => need(Describe, Resource::Cluster),
-        // Alerts and queries draw on any derived topic.
+        // Alerts and queries may use any derived topic, so they need Read on all of them.
         _ => {
             need(Describe, Resource::Cluster)?;
             let (derived, receivers) = (broker.derived_topics(), broker.notifier.receivers());

@@ -1,4 +1,4 @@
-//! `GET /api/alerts/history`: when alerts fired, as far as the notifier remembers.
+//! `GET /api/alerts/history`: when alerts fired, as far back as the notifier's history reaches.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use super::{Answer, ApiRequest, PATIENCE, Problem, json};
 
 const HOUR_MS: i64 = 3_600_000;
 const HOURS_DEFAULT: i64 = 6;
-/// The most changes that are listed.
+/// The maximum number of state changes in a response.
 const CHANGES_MAX: i64 = 500;
 
-/// A time in which some alerts of a rule fired.
+/// An interval in which one or more alerts of a rule were firing.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Period {
     from: i64,
@@ -29,9 +29,9 @@ struct Period {
     count: usize,
 }
 
-/// Takes `hours`, or `from` and `to`; times that are not positive are relative to now. `topic`
-/// selects one alert topic. With `points`, a lane has about that many periods at most, in place of
-/// its spans.
+/// Returns the alert history, with one lane per rule. The range is `hours`, or `from` and `to`;
+/// times that are not positive are relative to now. `topic` selects one alert topic. With `points`,
+/// a lane's spans are merged into at most about that many periods.
 pub(super) async fn find(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
@@ -49,7 +49,7 @@ pub(super) async fn find(broker: &Arc<Broker>, request: &ApiRequest) -> Result<A
     let notifier = &broker.notifier;
     let (mut lanes, complete_from) =
         notifier.look_back(|history| (history.spans(from, to), history.complete_from()));
-    // Rules that have not fired have an empty lane.
+    // Add an empty lane for each rule that has not fired.
     for topic in alert_topics(&broker.node, &notifier.receivers().topics) {
         for rule in topic.rules {
             lanes.entry((topic.name.clone(), rule)).or_default();
@@ -85,7 +85,8 @@ pub(super) async fn find(broker: &Arc<Broker>, request: &ApiRequest) -> Result<A
     })
 }
 
-/// The newest starts and ends of firing alerts in a range, and the number of earlier ones.
+/// Returns the newest `limit` starts and ends of firing alerts in a range, and how many are
+/// omitted.
 fn changes<'s>(
     spans: impl Iterator<Item = &'s Span>,
     (from, to): (i64, i64),
@@ -119,7 +120,7 @@ fn changes<'s>(
     (newest.collect(), more)
 }
 
-/// Joins the times that are at most `gap_ms` apart. They come in the order of their starts.
+/// Merges intervals that are at most `gap_ms` apart. They must be sorted by start time.
 fn periods(times: impl Iterator<Item = (i64, i64)>, gap_ms: i64) -> Vec<Period> {
     let mut periods: Vec<Period> = Vec::new();
     for (from, to) in times {

@@ -1,4 +1,4 @@
-//! Alerts as the page draws them, and as programs read them. Times are in milliseconds since the
+//! The JSON form of alerts, for the web UI and other clients. Times are in milliseconds since the
 //! epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,19 +18,19 @@ use streamgauge_alerting::view;
 
 use super::reply::WithArray;
 
-/// The answer to `GET /api/alerts`.
+/// The response to `GET /api/alerts`.
 pub(super) struct Now {
     pub overview: Overview,
     pub generator_urls: GeneratorUrls,
-    /// The rules that are not known to be evaluated.
+    /// The rules that are not being evaluated, or whose evaluation is unconfirmed.
     pub faults: Vec<Fault>,
     pub topics: Vec<AlertTopic>,
     pub receivers: Arc<Receivers>,
-    /// What is wrong with the receivers' file.
+    /// The error in the receivers file, if there is one.
     pub problem: Option<String>,
-    /// Whether the setting `alert.receivers.file` is there.
+    /// Whether `alert.receivers.file` is set.
     pub has_file: bool,
-    /// The last alert that is over.
+    /// The alert that ended most recently.
     pub last: Option<Span>,
     pub now_ms: i64,
 }
@@ -98,7 +98,7 @@ impl Now {
 
     fn receivers(&self) -> Vec<Value> {
         let health = &self.overview.receivers;
-        // Before there is a notifier, only the file tells of receivers.
+        // Include the file's receivers, because `health` is empty until a notifier exists.
         let names: BTreeSet<&String> = self.receivers.by_name.keys().chain(health.keys()).collect();
         let receivers = names.into_iter().map(|name| (name, health.get(name)));
         let receivers = receivers.map(|(name, health)| {
@@ -125,7 +125,7 @@ impl Now {
     }
 }
 
-/// An alert that goes on ends `now_ms`.
+/// Converts a span of alert history to JSON. An ongoing span is shown as ending at `now_ms`.
 pub(super) fn span(span: &Span, now_ms: i64) -> Value {
     let mut described = described(&span.first, &span.topic, span.to.unwrap_or(now_ms));
     described.extend(fields(json!({
@@ -142,7 +142,7 @@ pub(super) fn span(span: &Span, now_ms: i64) -> Value {
 pub(super) fn silence(id: u64, silence: &Silence, now_ms: i64) -> Value {
     let mut matchers: Map<String, Value> = Map::new();
     for matcher in &silence.matchers {
-        // The usual matcher is shown by its value alone.
+        // Show an equality matcher as its value alone, without the operator.
         let shown = match matcher.operator() {
             "=" => matcher.value.clone(),
             operator => format!("{operator} {}", matcher.value),
@@ -180,7 +180,8 @@ fn fields(value: Value) -> Map<String, Value> {
     }
 }
 
-/// What an alert is about: its name, group and condition. It has lasted until `until_ms`.
+/// The JSON fields that describe an alert: its name, group and condition. `until_ms` is the alert's
+/// end time, for the link to its chart.
 pub(super) fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Map<String, Value> {
     let evaluated = match change.source.is_empty() {
         true => alert_topic,
@@ -211,7 +212,7 @@ pub(super) fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Ma
     }))
 }
 
-/// A rule's condition in parts, as far as it is a simple one: `revenue < 100`.
+/// The parts of a rule's condition, if it is a simple comparison such as `revenue < 100`.
 #[derive(Debug, PartialEq)]
 pub(super) struct Condition<'e> {
     pub left: &'e str,
@@ -221,7 +222,7 @@ pub(super) struct Condition<'e> {
 
 impl Condition<'_> {
     pub fn of(expr: &str) -> Condition<'_> {
-        // What is unusual has words in the place of a limit.
+        // An anomaly rule ends in "below usual" or "above usual" instead of a numeric limit.
         for (words, operator) in [(" below usual", "<"), (" above usual", ">")] {
             if let Some(left) = expr.strip_suffix(words) {
                 return Condition {

@@ -1,5 +1,5 @@
-//! Alerts and receivers. One broker of the cluster knows them: the one that leads the notifier's
-//! partition. The others pass requests on to it.
+//! The routes for alerts and receivers. Only the broker that leads the notifier's partition has
+//! their state, so other brokers forward requests to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,17 +19,17 @@ use streamgauge_protocol::error::ErrorCode;
 use super::alert_json::Now;
 use super::{Answer, ApiRequest, PATIENCE, Problem, Scope, ask_one, json};
 
-/// A list has this many alerts unless the request says otherwise.
+/// The default for the `limit` of an alert list.
 const ALERTS_DEFAULT: i64 = 500;
 pub(super) const ALERTS_MAX: i64 = 10_000;
-/// A test may take as long as the receiver does, twice.
+/// The timeout for forwarding a receiver test, which may have to deliver two messages.
 const TEST_TIME_MAX: Duration = Duration::from_secs(65);
-/// A list of alerts waits this long for their newest values.
+/// How long a request for alerts waits for their values to be refreshed.
 pub(super) const REFRESH_TIME_MAX: Duration = Duration::from_millis(500);
-/// How often a new notifier is asked whether it is there.
+/// Retry interval for requests to this broker's notifier while it is starting.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Passes a request on if another broker has the answer. `None`: it is for this broker.
+/// Forwards a request if another broker runs the notifier. Returns `None` to handle it locally.
 pub(super) async fn elsewhere(
     broker: &Broker,
     request: &ApiRequest,
@@ -54,7 +54,7 @@ pub(super) async fn need_notifier(broker: &Arc<Broker>) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Asks the notifier of this broker, which may just be starting.
+/// Sends a request to this broker's notifier, and retries while the notifier is starting.
 pub(super) async fn ask<T, F: Future<Output = Result<T, ErrorCode>>>(
     request: impl Fn() -> F,
 ) -> Result<T, Problem> {
@@ -70,7 +70,7 @@ pub(super) async fn ask<T, F: Future<Output = Result<T, ErrorCode>>>(
     answer.map_err(|_| Problem::unavailable("the notifier of alerts is starting; retry"))
 }
 
-/// The alerts of the moment, at most so many, if the notifier is not [`elsewhere`].
+/// Returns up to `alerts_max` current alerts. Call it only after [`elsewhere`] returned `None`.
 pub(super) async fn overview(broker: &Broker, alerts_max: usize) -> Result<Overview, Problem> {
     let mut overview = match broker.notifier_place() {
         NotifierPlace::Nowhere => Overview::default(),
@@ -85,7 +85,7 @@ pub(super) async fn overview(broker: &Broker, alerts_max: usize) -> Result<Overv
     Ok(overview)
 }
 
-/// `GET /api/alerts?limit=`: the alerts of the moment, silences and receivers.
+/// `GET /api/alerts?limit=`: the current alerts, silences and receivers.
 pub(super) async fn list(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
@@ -119,7 +119,8 @@ pub(super) async fn list(broker: &Arc<Broker>, request: &ApiRequest) -> Result<A
     json(&now.to_json())
 }
 
-/// `GET /api/alerts/route?label=NAME=VALUE&notify=&time=`: who would be notified of such an alert.
+/// `GET /api/alerts/route?label=NAME=VALUE&notify=&time=`: previews which receivers would be
+/// notified of an alert with these labels.
 pub(super) async fn route(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
@@ -144,7 +145,7 @@ pub(super) async fn route(broker: &Arc<Broker>, request: &ApiRequest) -> Result<
     })
 }
 
-/// `POST /api/receivers/NAME/test`: sends a message that says it is a test.
+/// `POST /api/receivers/NAME/test`: sends a test notification to the receiver.
 pub(super) async fn test(
     broker: &Arc<Broker>,
     request: &ApiRequest,

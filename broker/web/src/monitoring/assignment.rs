@@ -1,5 +1,5 @@
-//! What the metadata assigns to a broker. Kafka's APIs do not show witnesses, so `broker remove`
-//! asks here whether a broker can be switched off.
+//! The replicas and witnesses assigned to a broker. Kafka's APIs do not show witnesses, so `broker
+//! remove` uses this route to check whether a broker can be shut down.
 
 use streamgauge_cluster::controller::cordon::Assigned;
 use streamgauge_node::services::Broker;

@@ -1,7 +1,8 @@
-//! The least and greatest values in each zone of a partition, by which queries skip records.
+//! Zone maps: the minimum and maximum values in each zone of a partition, which let queries skip
+//! records.
 //!
-//! The leader indexes the offsets that a query first asks for, and keeps the result in memory.
-//! Appends do nothing for it.
+//! The leader indexes an offset range when a query first requests it, and caches the index in
+//! memory. Appends do no indexing work.
 
 use std::ops::Range;
 use std::sync::{Arc, LazyLock, Weak};
@@ -21,28 +22,28 @@ use tokio::time::Instant;
 
 use super::{Answer, ApiRequest, Problem, json, topics};
 
-/// Beyond this, the indexes that were used least recently are dropped.
+/// The cache size above which the least recently used indexes are evicted.
 const CACHE_BYTES_MAX: usize = 16 << 20;
-/// The memory of an index beside its zones and the text of its field.
+/// The memory overhead of a cache entry, excluding its zones and the text of its field.
 const ENTRY_BYTES: usize = 512;
-/// After so long, a request gets the zones that are known, and the query asks again.
+/// After this long, a request returns the zones indexed so far, and the query sends another.
 const INDEXING_TIME_MAX: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 2 << 20;
-/// The most schemas that one request fetches. Any bytes may look like an id.
+/// The most schemas that one request fetches, since arbitrary bytes may look like a schema id.
 const LOOKUPS_MAX: usize = 32;
 
 static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
 
-/// In the order of use.
+/// An LRU cache of indexes, with the least recently used first.
 #[derive(Default)]
 struct Cache(IndexMap<Key, Entry>);
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {
-    /// The address of the handle, which also tells the brokers of one process apart.
+    /// The address of the `TopicHandle`, which also distinguishes brokers in the same process.
     topic: usize,
     partition: i32,
-    /// A log is truncated only under another leader.
+    /// Invalidates the index after a truncation, which only happens after a leader change.
     leader_epoch: i32,
     field: String,
 }
@@ -147,8 +148,7 @@ struct Indexer<'s> {
 }
 
 impl Indexer<'_> {
-    /// Adds the first batches of some offsets to the index. Returns the offset at which to
-    /// continue.
+    /// Reads and indexes one chunk from the start of `offsets`. Returns the offset to continue at.
     async fn read(
         &mut self,
         offsets: &Range<i64>,

@@ -1,4 +1,4 @@
-//! The machines: which one is out of line with the others?
+//! The resource usage and latency of each broker, for comparing it with the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,42 +13,42 @@ use super::{Answer, ApiRequest, Problem, Scope, json};
 use crate::metrics::Topics;
 use crate::metrics::process::{Disk, Process};
 
-/// Length of the lines: five minutes.
+/// The number of samples in each time series, which covers five minutes.
 const LINE_LENGTH_MAX: usize = 60;
-/// Share of the requests that were answered within the time that is shown.
+/// The quantile of request latency that is reported.
 const ANSWERED: f64 = 0.99;
 
-/// A broker as it reports on itself. The lines have a value for each five seconds, the last one for
-/// now. A reader that does not use `answers_ms` sets `Latencies` to `IgnoredAny`.
+/// A broker's report on itself. The time series have one value every five seconds, with the current
+/// one last. A consumer that does not use `answers_ms` sets `Latencies` to `IgnoredAny`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report<Latencies = BTreeMap<String, f64>> {
     pub id: i32,
     pub host: String,
-    /// False if the broker does not answer. All that follows is then empty.
+    /// False if the broker does not respond. The fields below are then empty.
     pub answers: bool,
     pub controller: bool,
-    /// Partitions that it leads, and replicas that it has.
+    /// The number of partitions that the broker leads.
     pub leads: usize,
     pub replicas: usize,
-    /// Partitions that it leads of which not all replicas are in sync.
+    /// The number of under-replicated partitions that the broker leads.
     pub behind: usize,
-    /// Milliseconds since it started.
+    /// The broker's uptime in milliseconds.
     pub up: i64,
     pub version: String,
-    /// The share of the machine's processors that it uses.
+    /// The broker's CPU usage over time, as a fraction of all the machine's processors.
     pub cpu: Vec<f64>,
     pub sync_ms: Vec<f64>,
     pub disk: Space,
-    /// Bytes without the files that it reads.
+    /// The broker's resident memory in bytes, excluding file-backed pages.
     pub memory: u64,
-    /// Requests a second.
+    /// Requests per second.
     pub requests: f64,
-    /// Milliseconds within which 99 of 100 requests of the last minute were answered, by API.
+    /// The 99th percentile of request latency over the last minute, in milliseconds, by API.
     pub answers_ms: Latencies,
 }
 
-/// The disk with the data directory, in bytes.
+/// The usage of the disk that holds the data directory, in bytes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Space {
@@ -112,7 +112,7 @@ fn report(broker: &Broker) -> Report {
     }
 }
 
-/// The address for clients.
+/// Returns a broker's advertised `host:port`, or an empty string if it is not registered.
 fn host(broker: &Broker, id: i32) -> String {
     let known = broker.node.registered(id);
     known.map_or_else(String::new, |known| {
@@ -120,7 +120,7 @@ fn host(broker: &Broker, id: i32) -> String {
     })
 }
 
-/// Three digits behind the point.
+/// Rounds to three decimal places.
 fn rounded(value: f64) -> f64 {
     (value * 1_000.0).round() / 1_000.0
 }

@@ -1,4 +1,4 @@
-//! Dashboards that people have made. They are kept in the cluster's metadata, as they were written.
+//! User-defined dashboards. Their YAML is stored verbatim in the cluster metadata.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use super::listing::Wanted;
 use super::workbench::errors_as_json;
 use super::{Answer, ApiRequest, Problem, json, panel};
 
-/// Stands for the file in the errors of a dashboard.
+/// The placeholder file name in a dashboard's error messages.
 const FILE_NAME: &str = "dashboard";
 
 #[derive(Debug, Serialize)]
@@ -32,7 +32,7 @@ struct DashboardLine {
     title: Option<String>,
 }
 
-/// A dashboard with what the page needs to know of its topics.
+/// A dashboard, with the details of its topics that the web UI needs.
 #[derive(Debug, Serialize)]
 struct ShownDashboard<'a> {
     name: &'a str,
@@ -41,9 +41,9 @@ struct ShownDashboard<'a> {
     variables: &'a [String],
     range: Option<DashboardRange>,
     charts: Vec<ShownChart<'a>>,
-    /// YAML, as it was written.
+    /// The dashboard's original YAML.
     declaration: &'a str,
-    /// Only for a draft.
+    /// Validation warnings. Only the preview of a draft has them.
     #[serde(skip_serializing_if = "Option::is_none")]
     warnings: Option<Vec<String>>,
 }
@@ -61,15 +61,15 @@ struct ShownChart<'a> {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
-    /// YAML.
+    /// The dashboard's YAML.
     declaration: String,
-    /// The declarations of jobs that are applied with the dashboard. Its charts are checked against
-    /// these, since a dry run stores none of them.
+    /// The declarations of jobs that are applied together with the dashboard. Its charts are
+    /// validated against these, because a dry run does not store the jobs.
     #[serde(default)]
     jobs: Vec<String>,
 }
 
-/// `GET /api/dashboards?filter=&limit=`, in the order of their names.
+/// `GET /api/dashboards?filter=&limit=`: lists the dashboards, sorted by name.
 pub(super) fn list(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
     let wanted = Wanted::of(request)?;
     let names = broker.node.controller.read(|image| {
@@ -123,8 +123,8 @@ pub(super) fn preview(
     }
 }
 
-/// Checks that a dashboard may be stored, and returns its warnings. `jobs` take the place of the
-/// stored jobs of their topics. `file` names the dashboard's text in errors.
+/// Validates a dashboard, and returns its warnings. `jobs` override the stored jobs of their
+/// topics. `file` is the file name to use in errors.
 pub fn check_dashboard(
     broker: &Broker,
     dashboard: &Dashboard,
@@ -177,7 +177,7 @@ fn stored(broker: &Broker, name: &str) -> Result<Dashboard, Problem> {
             .read(|image| Vec::from_iter(image.dashboards().map(|it| it.0.clone())));
         Problem::not_found(not_found("dashboard", name, &known))
     })?;
-    // Another version of the program may have taken what this one cannot read.
+    // Parsing can fail if another release stored a dashboard that this one cannot read.
     read(&text).map_err(|errors| Problem::unavailable(in_lines(&errors)))
 }
 
@@ -220,7 +220,7 @@ fn show(
     })
 }
 
-/// `POST /api/dashboards?dry_run=`: creates or changes a dashboard. The answer says which.
+/// `POST /api/dashboards?dry_run=`: creates or updates a dashboard, and reports which it did.
 pub(super) async fn write(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     let written = written(request)?;
     let jobs = written.jobs.iter().take(CHARTS_MAX);
@@ -283,7 +283,7 @@ pub(super) fn read(text: &str) -> Result<Dashboard, Vec<Diagnostic>> {
     Err(vec![error(FILE_NAME, reason)])
 }
 
-/// An error of the whole text.
+/// Builds an error about the text as a whole, located at its start.
 fn error(file: &str, reason: String) -> Diagnostic {
     Diagnostic {
         file: file.to_owned(),
@@ -295,7 +295,7 @@ fn error(file: &str, reason: String) -> Diagnostic {
     }
 }
 
-/// Status 400, with the places of the errors for the editor.
+/// Builds a 400 response that includes the positions of the errors, for the editor.
 fn refusal(errors: &[Diagnostic]) -> Result<Answer, Problem> {
     let body = serde_json::json!({ "error": in_lines(errors), "errors": errors_as_json(errors) });
     Ok(Answer {

@@ -1,4 +1,4 @@
-//! What the declarations of derived topics say, as far as a chart needs it.
+//! Describes derived topics for charts, based on their declarations.
 
 use std::sync::Arc;
 
@@ -21,16 +21,16 @@ pub(super) struct DerivedTopic<'a> {
     group_by: Vec<&'a str>,
     /// The result columns that can be drawn.
     columns: Vec<&'a str>,
-    /// The units that their expressions imply, or else their names.
+    /// The unit of each column, inferred from its expression or else from its name.
     units: IndexMap<&'a str, &'static str>,
-    /// The column to draw if nobody has chosen one: that which alerts go by.
+    /// The column to draw by default: one that an alert rule refers to.
     column: Option<&'a str>,
     /// True if the results are the rows of a table, and have no windows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_table: bool,
 }
 
-/// `GET /api/derived?filter=&limit=`: the derived topics, in the order of their names.
+/// `GET /api/derived?filter=&limit=`: the derived topics, sorted by name.
 pub(super) fn list(
     broker: &Arc<Broker>,
     rights: &Rights,
@@ -55,7 +55,7 @@ pub(super) fn list(
     })
 }
 
-/// `alerts` are the declarations of alert topics.
+/// Describes a derived topic. `alerts` are the alert topics, whose rules pick its default column.
 pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> DerivedTopic<'a> {
     let plan = &derived.plan;
     let columns = drawn_columns(plan);
@@ -84,7 +84,7 @@ pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> Der
     }
 }
 
-/// `_rate` gives no unit, since it names both shares and counts per second.
+/// Infers a unit from a column's suffix. `_rate` has none: it may be a ratio or a count per second.
 fn unit_in_name(column: &str) -> Option<&'static str> {
     match column.rsplit_once('_')?.1 {
         "ms" => Some("milliseconds"),

@@ -1,4 +1,4 @@
-//! The consumer groups and share groups of the cluster: who keeps up, and who does not.
+//! The routes that list and describe consumer groups and share groups, with their lag.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -27,7 +27,7 @@ const TREND_MS: i64 = 60_000;
 struct DescribedGroup {
     #[serde(flatten)]
     entry: GroupEntry,
-    /// How many records a second the lag grows; negative while the group catches up.
+    /// The growth of the lag in records per second. It is negative while the group catches up.
     trend: f64,
     times: Vec<i64>,
     lags: Vec<f32>,
@@ -46,20 +46,20 @@ struct Member {
 struct ReadPartition {
     topic: String,
     partition: i32,
-    /// `None` before the first commit. Of a share group, it is the start offset.
+    /// The committed offset, or a share group's start offset. `None` before the first commit.
     committed: Option<i64>,
-    /// `None` if the partition's leader is silent.
+    /// The end offset. `None` if the partition's leader does not respond.
     end: Option<i64>,
     lag: Option<i64>,
     behind_ms: Option<i64>,
-    /// One of the partition's `members`. Only a share group has several.
+    /// The id of a member that is assigned the partition. Only share groups assign it to several.
     member: Option<String>,
     host: Option<String>,
     #[serde(default)]
     members: usize,
 }
 
-/// `GET /api/groups?topic=&filter=&limit=`: those first that are the furthest behind.
+/// `GET /api/groups?topic=&filter=&limit=`: lists the groups, furthest behind first.
 pub(super) async fn list(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     let wanted = Wanted::of(request)?;
     let order = |one: &GroupEntry, other: &GroupEntry| one.order().cmp(&other.order());
@@ -80,7 +80,7 @@ pub(super) async fn list(broker: &Arc<Broker>, request: &ApiRequest) -> Result<A
     partial(&listed, &missing_for(broker, GROUP_METADATA_TOPIC, &silent))
 }
 
-/// `GET /api/groups/GROUP?from=&to=`: a group with its partitions, and its lag in that time.
+/// `GET /api/groups/GROUP?from=&to=`: a group with its partitions, and its lag in that range.
 pub(super) async fn describe(
     broker: &Arc<Broker>,
     request: &ApiRequest,
@@ -129,7 +129,8 @@ pub(super) async fn describe(
     })
 }
 
-/// Times that are not positive count from now. Without any, the range is everything that is known.
+/// Parses `from` and `to`. Times that are not positive are relative to now. The default range is
+/// the whole history.
 fn range(request: &ApiRequest, now_ms: i64) -> Result<RangeInclusive<i64>, Problem> {
     let absolute = |time: i64| match time > 0 {
         true => time,
@@ -139,7 +140,7 @@ fn range(request: &ApiRequest, now_ms: i64) -> Result<RangeInclusive<i64>, Probl
     Ok(from_ms..=request.number("to")?.map_or(now_ms, absolute))
 }
 
-/// Those with offsets and those with members, in order.
+/// The partitions that have a committed offset or an assigned member, sorted by topic and index.
 fn partitions(group: &GroupProgress, members: Vec<Member>, now_ms: i64) -> Vec<ReadPartition> {
     let mut all = BTreeMap::new();
     for read in &group.partitions {
@@ -155,7 +156,7 @@ fn partitions(group: &GroupProgress, members: Vec<Member>, now_ms: i64) -> Vec<R
         all.insert(TopicPartition::new(&read.topic, read.partition), shown);
     }
     for member in members {
-        // Kafka writes the host as /10.0.4.21.
+        // Strip the slash from Kafka's host format, as in `/10.0.4.21`.
         let host = member.host.trim_start_matches('/');
         for id in member.partitions {
             let shown = all.entry(id).or_insert_with_key(|id| ReadPartition {
@@ -216,7 +217,7 @@ impl Member {
     }
 }
 
-/// The mean change a second over the last minute.
+/// The lag's mean change per second over the last minute.
 fn trend(course: &[(i64, f32)]) -> f64 {
     let (Some(first), Some(last)) = (course.first(), course.last()) else {
         return 0.0;
@@ -226,7 +227,8 @@ fn trend(course: &[(i64, f32)]) -> f64 {
     let Some((before, after)) = pairs.find(|(_, after)| after.0 > from_ms) else {
         return 0.0;
     };
-    // Of a stretch without changes, only the ends are known.
+    // Interpolate the lag at `from_ms`, since the history keeps only the ends of a constant
+    // stretch.
     let share = (from_ms - before.0) as f64 / (after.0 - before.0) as f64;
     let value = f64::from(before.1) + share * f64::from(after.1 - before.1);
     (f64::from(last.1) - value) / ((last.0 - from_ms) as f64 / 1000.0)

@@ -1,4 +1,4 @@
-//! The aggregations of the cluster: what they do, and what holds them up.
+//! The routes that list and describe the cluster's jobs, with their progress and problems.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,9 +27,9 @@ use super::listing::Wanted;
 use super::{Answer, ApiRequest, Problem, json};
 use crate::freshness::Freshness;
 
-/// The most windows that the description of a job names.
+/// The maximum number of windows listed in a job's description.
 const WINDOWS_MAX: usize = 30;
-/// The shortest time of which a description names the windows.
+/// A job's description lists the windows of at least this much of the recent past.
 const NAMED_MS_MIN: i64 = 24_000;
 
 #[derive(Debug, Serialize)]
@@ -41,8 +41,8 @@ struct ListedJob {
     verdict: Verdict,
 }
 
-/// `GET /api/jobs?filter=&limit=`: a line about each job, in the order of their topics. With a
-/// limit, those come first that are in trouble.
+/// `GET /api/jobs?filter=&limit=`: a summary of each job, sorted by topic. With a limit, unhealthy
+/// jobs come first.
 pub(super) async fn list(
     broker: &Arc<Broker>,
     rights: &Rights,
@@ -75,7 +75,7 @@ fn verdict(broker: &Broker, job: &JobSummary, freshness: Freshness) -> Verdict {
         .iter()
         .flat_map(|job| job.rules.iter().map(move |it| notified(job, it)));
     if let Some(name) = rules.flatten().find(|it| !receivers.has(it)) {
-        // The user may lack the right to see the names of the other receivers.
+        // Suggest no other receivers, because the user may lack permission to see their names.
         let help = "correct `notify`, or add the receiver to alert.receivers.file";
         verdict.add(Message::warning(match receivers.by_name.is_empty() {
             true => unknown_receiver::<&str>(name, &[]),
@@ -85,7 +85,7 @@ fn verdict(broker: &Broker, job: &JobSummary, freshness: Freshness) -> Verdict {
     verdict
 }
 
-/// `POST /api/jobs/TOPIC/accept-gap`: ends the warning of the records that a job has missed.
+/// `POST /api/jobs/TOPIC/accept-gap`: clears the warning about records that a job has missed.
 pub(super) async fn accept_gap(
     broker: &Arc<Broker>,
     rights: &Rights,
@@ -134,7 +134,7 @@ fn unknown(broker: &Broker, rights: &Rights, name: &str) -> Problem {
     ))
 }
 
-/// Sorts jobs in trouble before those that do their work.
+/// A sort key that puts unhealthy jobs before healthy ones.
 fn trouble(job: &JobSummary, verdict: &Verdict) -> u8 {
     match job.state {
         JobState::Failed => 0,
@@ -146,45 +146,45 @@ fn trouble(job: &JobSummary, verdict: &Verdict) -> u8 {
     }
 }
 
-/// A job with what its declaration says.
+/// A job's status, with details from its declaration.
 #[derive(Debug, Serialize)]
 struct DescribedJob {
     #[serde(flatten)]
     status: JobStatus,
     verdict: Verdict,
-    /// The user with whose rights the job runs.
+    /// The user with whose permissions the job runs.
     owner: Option<String>,
     /// The producer ids of its past and current versions.
     producer_ids: Vec<Range<i64>>,
     description: Option<String>,
-    /// What the job computes from each record, by the names that the reasons of unreadable records
-    /// have for it.
+    /// The expressions that the job evaluates for each record, keyed by the names that errors about
+    /// unreadable records use for them.
     expressions: BTreeMap<String, String>,
-    /// The record of [`JobStatus::latest_late`], if this broker has it.
+    /// The record that [`JobStatus::latest_late`] refers to, if this broker has it.
     late_record: Option<ShownRecord>,
     #[serde(flatten)]
     schedule: Option<Schedule>,
 }
 
-/// The windows around the present.
+/// A job's timing settings, and its recent and upcoming windows.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 struct Schedule {
     max_out_of_orderness_ms: i64,
-    /// True if the job has no results of windows.
+    /// True if the job writes individual records instead of window results.
     writes_records: bool,
     /// True if the job keeps the rows of a table, or evaluates rules on them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_table: bool,
     /// How much longer windows stay open, because outer joins wait for partners.
     join_delay_ms: i64,
-    /// Start and end of the window that is reported next. `None` for sessions, and before the first
-    /// record.
+    /// The start and end of the next window to be emitted. `None` for session windows, and before
+    /// the first record.
     next_window_ms: Option<(i64, i64)>,
-    /// The ends of the windows of the last while, and of the first one that is not over.
+    /// The end times of recent windows, and of the first window that has not ended.
     window_ends_ms: Vec<i64>,
 }
 
-/// `GET /api/jobs/TOPIC`: everything about the job that makes a derived topic.
+/// `GET /api/jobs/TOPIC`: the full description of the job that writes a derived topic.
 pub(super) async fn describe(
     broker: &Arc<Broker>,
     rights: &Rights,

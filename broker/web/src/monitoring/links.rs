@@ -12,7 +12,7 @@ use streamgauge_node::services::Broker;
 use super::listing::Wanted;
 use super::{Answer, ApiRequest, Listed, Problem, Scope, ask_one, ask_others, json};
 
-/// Longer than an attempt to promote may take.
+/// The timeout for forwarding to the controller. It exceeds the longest promotion attempt.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(25);
 const NO_CONTROLLER: &str = "the controller does not respond";
 
@@ -72,7 +72,7 @@ pub(super) async fn accept_gaps(
     request: &ApiRequest,
     name: &str,
 ) -> Result<Answer, Problem> {
-    // Fails for an unknown link.
+    // Called only to return 404 for an unknown link.
     describe(broker, name).await?;
     let topic = request.parameter("topic");
     let accepted = broker.links.accept_gaps(&broker.node, name, topic).await;
@@ -92,7 +92,8 @@ pub(super) async fn promote(
         let promotion = streamgauge_links::promote(node, &broker.links, topic, force).await;
         let promotion = promotion.map_err(Problem::bad_request)?;
         if promotion.promoted {
-            // The others catch up below, so that no leader rejects the first producer.
+            // Make the other brokers catch up on metadata, so that no leader rejects the first
+            // producer.
             ask_others(broker, request).await;
         }
         return json(&promotion);
@@ -126,7 +127,8 @@ pub(super) async fn promote_all(broker: &Broker, request: &ApiRequest) -> Result
     json(&report)
 }
 
-/// Passes a promotion on. If it comes from the controller, this broker only catches up with it.
+/// Forwards a promotion request to the controller. If the request came from another broker, it only
+/// catches up on metadata and returns `None`.
 async fn ask_controller(broker: &Broker, request: &ApiRequest) -> Option<Answer> {
     if request.scope == Scope::Broker {
         drop(broker.node.catch_up().await);

@@ -1,22 +1,22 @@
-//! Lists that may be long. A request says how many items it wants and what their names contain, so
-//! that a page never gets all topics or groups at once.
+//! Filters and limits long lists. A request sets a maximum length and a substring of the names, so
+//! that the web UI never has to load all topics or groups at once.
 
 use serde::{Deserialize, Serialize};
 
 use super::{ApiRequest, Problem};
 
-/// A part of a list, with the items to look at first in front.
+/// A filtered and truncated list, with the most relevant items first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed<T> {
     /// The length of the whole list.
     pub total: usize,
-    /// How many items the filter lets through.
+    /// The number of items that match the filter.
     pub found: usize,
     pub items: Vec<T>,
 }
 
 impl<T> Listed<T> {
-    /// Adds the list of another broker. The caller puts the items in order and cuts the list again.
+    /// Appends another broker's list. The caller must sort and truncate the result again.
     pub fn add(&mut self, other: Listed<T>) {
         self.total += other.total;
         self.found += other.found;
@@ -35,7 +35,7 @@ impl<T> Listed<T> {
 /// The parameters `filter` and `limit` of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// In lower case.
+    /// The substring that names must contain, in lower case.
     filter: String,
     limit: Option<usize>,
 }
@@ -64,12 +64,12 @@ impl Wanted {
         self.filter.is_empty() || name.to_lowercase().contains(&self.filter)
     }
 
-    /// True if somebody looks for topics that are usually hidden.
+    /// True if the filter starts with `__`, which requests the otherwise hidden internal topics.
     pub fn names_internal_topics(&self) -> bool {
         self.filter.starts_with("__")
     }
 
-    /// Takes the wanted items of a list that is in order.
+    /// Applies the filter and the limit to a sorted list.
     pub fn take<T>(&self, all: Vec<T>, name: impl Fn(&T) -> &str) -> Listed<T> {
         let total = all.len();
         let mut items = all;
@@ -83,7 +83,7 @@ impl Wanted {
         listed
     }
 
-    /// Leaves no more items than are wanted.
+    /// Truncates the list to `limit` items.
     pub fn cut<T>(&self, listed: &mut Listed<T>) {
         listed.items.truncate(self.limit.unwrap_or(usize::MAX));
     }

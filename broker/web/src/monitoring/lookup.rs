@@ -1,4 +1,4 @@
-//! The records that a query over upserts reads if its WHERE names their keys.
+//! Looks up records by key, for a query over upserts whose WHERE clause specifies the keys.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
@@ -7,8 +7,8 @@ use streamgauge_results::filter::GroupFilter;
 
 use super::{Answer, ApiRequest, Problem};
 
-/// `GET /api/topics/TOPIC/lookup?windows=&column.NAME=`: for each partition its offsets, and the
-/// batches of [`streamgauge_results::Results::records_by_key`]. Null if the query must scan.
+/// `GET /api/topics/TOPIC/lookup?windows=&column.NAME=`: returns each partition's offsets and the
+/// batches from [`streamgauge_results::Results::records_by_key`], or null if the query must scan.
 /// Columns that are not in the key are ignored.
 pub(super) async fn find(
     broker: &Broker,

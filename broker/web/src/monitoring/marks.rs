@@ -1,5 +1,4 @@
-//! What alert rules add to a chart of results: their thresholds, what is usual, and when alerts
-//! fired.
+//! The overlays that alert rules add to a chart: thresholds, forecast bands and firing periods.
 
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ use streamgauge_security::{Operation, Resource, Rights};
 use super::usual::{self, UsualAt};
 use super::{ApiRequest, alert_history};
 
-/// See the file's head. Times are milliseconds since the epoch.
+/// The alert overlays of one chart. Times are milliseconds since the epoch.
 #[derive(Debug, Default, PartialEq, Serialize)]
 pub(super) struct Marks {
     threshold: Option<Threshold>,
@@ -29,8 +28,8 @@ pub(super) struct Marks {
     rule: Option<Shown>,
 }
 
-/// The rule that the chart is to explain. Its marks are on all its columns, and hide those of
-/// other rules.
+/// The rule that the chart was opened for. Its marks appear on every column that it uses, and hide
+/// those of other rules.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Focus<'q> {
     pub alert: &'q str,
@@ -38,12 +37,12 @@ pub(super) struct Focus<'q> {
     pub id: Option<&'q str>,
 }
 
-/// The rule of a [`Focus`].
+/// The rule that a [`Focus`] selects, as it appears in the response.
 #[derive(Debug, PartialEq, Serialize)]
 struct Shown {
     alert: String,
     expr: String,
-    /// True if the alert was raised by another condition.
+    /// True if the rule's condition has changed since it raised the alert.
     has_changed: bool,
 }
 
@@ -54,38 +53,38 @@ struct Threshold {
     value: f64,
 }
 
-/// What is usual for one group.
+/// The forecast band of an anomaly rule for one group.
 #[derive(Debug, PartialEq, Serialize)]
 struct Band {
     /// The position of the group in the chart.
     group: usize,
     alert: String,
-    /// One for each step of the chart, those that are over first; null where nothing is usual.
+    /// One bound for each step of the chart, closed steps first. Null where there is no forecast.
     lower: Vec<Option<f64>>,
     upper: Vec<Option<f64>>,
 }
 
-/// A rule that cannot say yet what is usual.
+/// An anomaly rule that is still in its learning period, and so has no forecast.
 #[derive(Debug, PartialEq, Serialize)]
 struct Learning {
     alert: String,
-    /// For so many milliseconds.
+    /// The remaining learning time in milliseconds.
     left: i64,
 }
 
-/// A stretch of time in which an alert fired.
+/// An interval in which an alert was firing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Firing {
     alert: String,
-    /// The group.
+    /// The labels of the alert's group.
     labels: Map<String, Value>,
     from: i64,
-    /// For an alert that goes on, the end of the chart.
+    /// When the alert ended, or the end of the chart if it is still firing.
     to: i64,
     ongoing: bool,
 }
 
-/// The answer to `GET /api/alerts/history`, as far as a chart needs it.
+/// The part of the response to `GET /api/alerts/history` that a chart needs.
 #[derive(Debug, Deserialize)]
 struct History {
     lanes: Vec<Lane>,
@@ -103,8 +102,8 @@ struct Span {
     firing: Firing,
 }
 
-/// Marks the chart of a column. Without an answer from the brokers that know about alerts, the
-/// chart goes without.
+/// Computes the marks for the chart of a column. Marks that come from other brokers are omitted if
+/// those do not respond.
 pub(super) async fn of(
     broker: &Arc<Broker>,
     rights: &Rights,
@@ -138,7 +137,7 @@ pub(super) async fn of(
         if rules.is_empty() {
             continue;
         }
-        // A sum over several windows is beyond what is usual for one.
+        // Skip thresholds and bands if a step sums several windows: they apply to a single one.
         if chart.merged != Some(Merge::Sum) {
             let limit = rules.iter().find_map(|rule| threshold(rule, &column.name));
             marks.threshold = marks.threshold.or(limit);
@@ -176,7 +175,8 @@ fn rules_of(derived: &Derived) -> impl Iterator<Item = &Rule> {
     derived.plan.rules.iter().flat_map(|rules| rules.iter())
 }
 
-/// The column that a rule is about. Further ones mostly guard it, as `requests > 50` does.
+/// Returns the first column that a rule uses, which is its subject. Further columns are mostly
+/// guards, such as `requests > 50`.
 fn first_column<'r>(rule: &'r Rule, topic: &ResultTopic) -> Option<&'r str> {
     let is_column = |name: &&str| topic.columns.iter().any(|column| &*column.name == *name);
     let mut names = rule.column().into_iter().chain(view::names(&rule.text));
@@ -192,7 +192,7 @@ fn threshold(rule: &Rule, column: &str) -> Option<Threshold> {
     })
 }
 
-/// What is usual for the largest group in all steps of the chart.
+/// Fetches the forecast for the chart's largest group, at each of its steps.
 async fn usual_of_first(
     broker: &Arc<Broker>,
     topic: &ResultTopic,
@@ -229,7 +229,7 @@ fn drawn(alert: &str, known: &[UsualAt]) -> (Option<Band>, Option<Learning>) {
     (band, None)
 }
 
-/// When the alerts of a topic fired during the time of the chart.
+/// Fetches the firing intervals of an alert topic within the chart's time range.
 async fn history(
     broker: &Arc<Broker>,
     alert_topic: &str,
@@ -245,7 +245,7 @@ async fn history(
     Some(firing.map(|span| span.firing).collect())
 }
 
-/// True if the chart may show the alert's group.
+/// True if the alert's group passes the chart's filter.
 fn is_of_groups(firing: &Firing, topic: &ResultTopic, filter: &GroupFilter) -> bool {
     let labels = topic.group_columns().map(|column| {
         let label = firing.labels.get(column).and_then(Value::as_str);

@@ -1,8 +1,8 @@
-//! Charges every request of the API to the working memory: its text, the work on it, and its
-//! response. Queries and cached results add what they need as they grow.
+//! Charges every API request to the working memory budget: its text, its processing and its
+//! response. Queries and cached results reserve more as they grow.
 //!
-//! A request may wait for more memory while it holds these estimates. So they come from pools,
-//! which cannot fill the budget, and every such wait is bounded.
+//! A request may wait for more memory while it holds these estimated reservations. They therefore
+//! come from pools that cannot fill the budget, and every such wait has a timeout.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -13,30 +13,30 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Answer, ApiRequest, Problem};
 
-/// Less needs no reservation, since the number of connections bounds it.
+/// Sizes up to this need no reservation, since the connection limit bounds their total.
 const FREE_BYTES: usize = 64 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(15);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-/// The pools count in these units.
+/// The number of bytes that one permit of a pool represents.
 const UNIT_BYTES: usize = 1 << 10;
-/// How much larger than its text a tree of JSON, YAML or SQL can be.
+/// The maximum ratio of a parsed JSON, YAML or SQL tree's size to that of its text.
 const PARSED_PER_BYTE: usize = 200;
-/// The memory of an array or an object in a tree, and that of each of its values.
+/// The estimated memory of an array or object in a parsed tree, excluding its values.
 const CONTAINER_BYTES: usize = 640;
 const VALUE_BYTES: usize = 80;
 const PARAMETER_BYTES: usize = 128;
-/// A counted repetition such as `a{9999}` can compile to this much.
+/// The most memory that a counted repetition in a regex, such as `a{9999}`, can compile to.
 const REPETITION_BYTES: usize = 1 << 20;
 const REQUEST_BYTES_MAX: usize = 128 << 20;
 
 static TEXTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 16));
 static READS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 8));
-/// A pool grants in order, so a large document must not wait in front of the charts.
+/// The pool for large documents. Pools are FIFO, so in `READS` these would block the charts.
 static DOCUMENTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / DOCUMENTS_DIVISOR));
 const DOCUMENTS_DIVISOR: usize = 4;
-/// Posted alerts must wait behind neither.
+/// The pool for posted alerts, which must not queue behind reads or documents.
 static ALERTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 16));
-/// The text of posted alerts is parsed, forwarded and logged.
+/// The copies of a body of posted alerts to reserve for: it is parsed, forwarded and logged.
 const ALERT_COPIES: usize = 4;
 
 struct Pool {
@@ -60,7 +60,8 @@ impl Pool {
         }
     }
 
-    /// A request that is larger than the pool runs alone, with up to twice its size.
+    /// Waits until `bytes` are reserved. A request that is larger than the pool runs alone, and
+    /// reserves at most twice the pool's size.
     async fn admit(&'static self, bytes: usize) -> Result<Admitted, Problem> {
         if bytes <= FREE_BYTES {
             return Ok(Admitted {
@@ -83,7 +84,7 @@ impl Pool {
     }
 }
 
-/// Waits for the memory of a request's body and parameters, before they are read.
+/// Reserves memory for a request's body and parameters, before they are read.
 pub(crate) async fn admit_text(bytes: usize, parameters: usize) -> Result<Admitted, Problem> {
     TEXTS.admit(text_bytes(bytes, parameters)).await
 }
@@ -92,7 +93,8 @@ pub(crate) fn text_bytes(bytes: usize, parameters: usize) -> usize {
     2 * bytes + PARAMETER_BYTES * parameters
 }
 
-/// Refuses a body whose tree is larger than its pool. It would not fit even if it ran alone.
+/// Estimates the size of a body's parsed tree. Fails if that exceeds the `DOCUMENTS` pool, since
+/// the request would not fit even if it ran alone.
 fn tree_bytes(body: &[u8]) -> Result<usize, Shortage> {
     let sizes = body.iter().map(|byte| match byte {
         b'[' | b'{' => CONTAINER_BYTES,
@@ -106,7 +108,7 @@ fn tree_bytes(body: &[u8]) -> Result<usize, Shortage> {
     }
 }
 
-/// Waits for the memory to parse and to answer a request.
+/// Reserves the estimated memory for parsing and handling a request, waiting if necessary.
 pub(crate) async fn admit(request: &ApiRequest) -> Result<Admitted, Problem> {
     let body = if request.is_upload() {
         &[]
@@ -126,10 +128,10 @@ pub(crate) async fn admit(request: &ApiRequest) -> Result<Admitted, Problem> {
     });
     let path = Vec::from_iter(request.path.iter().map(String::as_str));
     let of_route = match path.as_slice() {
-        // A page has up to 8 MiB, and is copied into the response.
+        // A page of results takes up to 8 MiB, and is copied into the response.
         ["api", "topics", _, "results"] | ["schemas"] | ["api", "v1", "rules"] => 12 << 20,
         ["api", "topics", _, "fields" | "configs" | "schema"] => 0,
-        // These read logs or sort groups, on threads of their own.
+        // These routes read logs or sort groups on separate threads.
         ["api", "topics", _, _, ..]
         | ["api", "dashboards" | "jobs", _, "variables" | "usual"]
         | ["api", "alerts" | "silences"]
@@ -148,11 +150,11 @@ pub(crate) async fn admit(request: &ApiRequest) -> Result<Admitted, Problem> {
 }
 
 impl Admitted {
-    /// Keeps the memory of a response until the client has read it. A change that was made is
-    /// reported in any case.
+    /// Attaches the reservation to the response, so that it lasts until the client has read it. If
+    /// memory is short, it fails, except for the response to a change that was already made.
     pub fn hold(mut self, mut answer: Answer, is_change: bool) -> Result<Answer, Problem> {
         if answer.body.len() > FREE_BYTES {
-            // A buffer that has grown can be half empty.
+            // Reserve twice the length, because a buffer that has grown can be half empty.
             if let (Err(shortage), false) =
                 (self.memory.try_resize(2 * answer.body.len()), is_change)
             {
@@ -164,8 +166,9 @@ impl Admitted {
     }
 }
 
-/// A query that holds working memory must not wait for more. So one that lacks it frees what it
-/// has, and begins again. Those take turns, or they could fail each other for ever.
+/// Retries `attempt` after retriable errors, for up to `time_max`. A query that holds working
+/// memory must not wait for more, so it fails, frees its memory and starts again. Retrying queries
+/// run one at a time, or they could make each other fail for ever.
 pub(super) async fn retry_in_turn<T, E, F: Future<Output = Result<T, E>>>(
     time_max: Duration,
     attempt: impl Fn() -> F,

@@ -1,11 +1,11 @@
-//! The HTTP API: what the page, commands and other programs can ask of a broker, and what they can
-//! change. Any broker answers for the whole cluster.
+//! The HTTP API, through which the web UI, commands and other programs read and change the cluster.
+//! Any broker can respond for the whole cluster.
 //!
-//! Requests come over HTTP, from commands in a Kafka request, and from other brokers. This folder
-//! does not know which: sockets and the rules for browsers are in `http`.
+//! Requests arrive over HTTP, from commands inside a Kafka request, and from other brokers. This
+//! module is independent of the transport: sockets and browser security are in `http`.
 //!
-//! A request whose answer is spread over the brokers is passed on to them with `partial::gather`.
-//! Each then answers for itself alone ([`Scope::Broker`]).
+//! A request for data that is spread over the brokers is forwarded to them with `partial::gather`.
+//! Each then responds only for itself ([`Scope::Broker`]).
 
 mod access;
 mod alert_history;
@@ -62,15 +62,15 @@ use streamgauge_node::services::Broker;
 use streamgauge_security::Caller;
 use streamgauge_security::audit::Event;
 
-/// How long another broker may take to answer.
+/// The default timeout for a request to another broker.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// So much of the body of a change goes to the audit.
+/// How much of the body of a change request is written to the audit log.
 const AUDITED_BYTES_MAX: usize = 16 << 10;
 
 pub const JSON: &str = "application/json";
 
-/// The answer to an [`ApiRequest`].
+/// The response to an [`ApiRequest`].
 #[derive(Debug, Clone)]
 pub struct Answer {
     pub status: StatusCode,
@@ -78,11 +78,11 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// Why a request has no answer.
+/// An API error, with its HTTP status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     pub status: StatusCode,
-    /// For people: what is wrong, and what to do.
+    /// A user-facing message that explains what is wrong and what to do.
     pub reason: String,
 }
 
@@ -101,7 +101,7 @@ impl Problem {
         }
     }
 
-    /// For what may work later.
+    /// A 503 error, for a request that may succeed if it is retried later.
     pub fn unavailable(reason: impl Into<String>) -> Problem {
         Problem {
             status: StatusCode::SERVICE_UNAVAILABLE,
@@ -121,7 +121,7 @@ impl From<Problem> for Answer {
     }
 }
 
-/// Answers any request that the caller may make.
+/// Authorizes and handles a request, and returns the whole response.
 pub async fn answer(broker: &Arc<Broker>, caller: &Arc<Caller>, request: &ApiRequest) -> Answer {
     let reply = reply(broker, caller, request).await;
     reply.unwrap_or_else(Reply::from).into_answer().await
@@ -141,8 +141,8 @@ pub(crate) async fn reply(
         return Ok(Reply::Whole(answering.await));
     }
     if is_change && request.scope == Scope::Cluster && !is_dry_run && !request.posts_alerts() {
-        // Noted beforehand, since a caller that leaves does not stop the change. Posted alerts are
-        // data, like records.
+        // Audit before the change, which continues even if the caller disconnects. Posted alerts
+        // are not audited, because they are data, like records.
         audit(broker, caller, request, &request.body);
     }
     match route(broker, caller, request).await {
@@ -161,8 +161,8 @@ fn audit(broker: &Broker, caller: &Caller, request: &ApiRequest, body: &[u8]) {
     broker.node.audit.note(caller, Event::Changed { change });
 }
 
-/// Each request but those of the `workbench` has one line here, its rights in `access`, and a
-/// case in `tests/queries/route_memory`.
+/// Dispatches a request to its handler. Every route outside `workbench` needs a line here, its
+/// permissions in `access`, and a case in `tests/queries/route_memory`.
 async fn route(broker: &Arc<Broker>, caller: &Arc<Caller>, request: &ApiRequest) -> Reply {
     let rights = &access::rights_to_see(broker, caller);
     let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
@@ -253,13 +253,13 @@ async fn route(broker: &Arc<Broker>, caller: &Arc<Caller>, request: &ApiRequest)
     answered.map_or_else(Reply::from, Reply::Whole)
 }
 
-/// Answers another broker for this broker alone.
+/// Handles a request forwarded by another broker, and responds only for this broker.
 pub async fn serve(broker: &Arc<Broker>, request: &[u8]) -> Bytes {
     let answer = match ApiRequest::decode(request) {
         Ok(request) if request.path == [sessions::PATH] => sessions::serve(broker, &request)
             .await
             .unwrap_or_else(Answer::from),
-        // The other broker has checked the rights of its caller.
+        // The forwarding broker has already authorized the original caller.
         Ok(request) => answer(broker, &Caller::broker(), &request).await,
         Err(problem) => problem.into(),
     };
@@ -267,8 +267,8 @@ pub async fn serve(broker: &Arc<Broker>, request: &[u8]) -> Bytes {
     Bytes::from([&status, &*answer.body].concat())
 }
 
-/// What the other brokers answer for themselves. Those that do not answer are left out of the
-/// values, and named in the second list.
+/// Forwards a request to all other brokers. Returns their responses by broker id, and the ids of
+/// the brokers that did not respond.
 pub async fn ask_others(broker: &Broker, request: &ApiRequest) -> (Vec<(i32, Answer)>, Vec<i32>) {
     let node = &broker.node;
     let forwarded = ClusterRequest::Monitoring(request.encode());
@@ -295,7 +295,7 @@ pub async fn ask_others(broker: &Broker, request: &ApiRequest) -> (Vec<(i32, Ans
     (answers, silent)
 }
 
-/// What one other broker answers for itself.
+/// Forwards a request to one other broker, which responds only for itself.
 async fn ask_one(
     broker: &Broker,
     other: i32,

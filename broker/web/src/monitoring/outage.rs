@@ -1,5 +1,5 @@
-//! What an outage affects: the cluster's majority, and the partitions of each topic. The broker
-//! that is asked answers from its own knowledge, since the others may be down.
+//! Reports what an outage affects: the cluster's majority, and the partitions of each topic. A
+//! broker responds from its local state, since the others may be down.
 
 use std::sync::Arc;
 
@@ -26,15 +26,15 @@ struct TroubledTopic {
 
 #[derive(Debug, Serialize)]
 struct TroubledPartitions {
-    /// The counts include the topics that the list leaves out.
+    /// The total number of offline partitions. Both totals include topics omitted from the list.
     offline: usize,
     under_replicated: usize,
     #[serde(flatten)]
     topics: Listed<TroubledTopic>,
 }
 
-/// `GET /api/partitions?filter=&limit=`: the topics with partitions in trouble. Those with offline
-/// ones come first, and among equals the users' topics.
+/// `GET /api/partitions?filter=&limit=`: the topics with offline or under-replicated partitions.
+/// Topics with offline ones come first, and within each class user topics precede internal ones.
 pub(super) async fn partitions(
     broker: &Arc<Broker>,
     request: &ApiRequest,

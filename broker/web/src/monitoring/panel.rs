@@ -109,13 +109,14 @@ pub(super) fn retention_ms(broker: &Broker, topic: &str) -> Option<i64> {
     (config.cleanup_policy.delete && config.retention_ms >= 0).then_some(config.retention_ms)
 }
 
-/// The time up to which a partition that has no results left may have lost some to retention.
-/// Retention by size keeps the newest segment, so it empties no partition.
+/// The time up to which retention may have deleted results from a partition that is now empty.
+/// Retention by size is ignored: it keeps the newest segment, so it never empties a partition.
 pub(super) fn expired_until(broker: &Broker, topic: &str, now_ms: i64) -> i64 {
     now_ms.saturating_sub(retention_ms(broker, topic).unwrap_or(0))
 }
 
-/// `GET /api/dashboards/NAME/variables?from=&to=`, from the topics that the caller may read.
+/// `GET /api/dashboards/NAME/variables?from=&to=`: the values of each variable, collected from the
+/// topics that the caller may read.
 pub(super) async fn variables(
     broker: &Arc<Broker>,
     rights: &Rights,

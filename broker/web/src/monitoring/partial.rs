@@ -1,5 +1,5 @@
-//! Responses that are made of parts from several brokers. Each names the brokers whose part is
-//! missing in `silent`, so that no reader takes an outage for zero or for an empty list.
+//! Responses that combine parts from several brokers. Their field `silent` lists the brokers whose
+//! part is missing, so that no client mistakes an outage for zero or for an empty list.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,11 @@ use streamgauge_node::services::Broker;
 use super::{Answer, ApiRequest, Problem, Scope, ask_others, json};
 use crate::availability::live_leader;
 
-/// Broker ids.
+/// The ids of the brokers whose part of a response is missing.
 pub(super) type Silent = BTreeSet<i32>;
 
-/// The parts of the other brokers, and the brokers that gave none or an error. A broker that
-/// answers for itself alone asks nobody.
+/// Collects the other brokers' parts of a response. Also returns the brokers that failed or did not
+/// respond. A request with `Scope::Broker` is not forwarded.
 pub(super) async fn gather<T: DeserializeOwned>(
     broker: &Broker,
     request: &ApiRequest,
@@ -33,8 +33,8 @@ pub(super) async fn gather<T: DeserializeOwned>(
     (parts, silent)
 }
 
-/// The brokers for want of which a partition of the topic is missing. A silent broker is not among
-/// them once others lead all its partitions.
+/// Returns the brokers whose absence leaves a partition of the topic without data. A silent broker
+/// is not included once other brokers lead all its partitions.
 pub(super) fn missing_for(broker: &Broker, topic: &str, silent: &Silent) -> Silent {
     let (node, mut missing) = (&broker.node, Silent::new());
     let Some(topic) = node.controller.read(|image| image.topic(topic).cloned()) else {
@@ -43,7 +43,7 @@ pub(super) fn missing_for(broker: &Broker, topic: &str, silent: &Silent) -> Sile
     for (index, replicas) in (0..).zip(&topic.partitions) {
         let needed = match live_leader(node, &topic, index) {
             Some(led) => vec![led.leader],
-            // All replicas answer during an election, but none has the partition's part.
+            // During an election all replicas respond, but none reports the partition as leader.
             None if replicas.iter().all(|id| !silent.contains(id)) => {
                 missing.extend(replicas);
                 continue;
@@ -55,8 +55,9 @@ pub(super) fn missing_for(broker: &Broker, topic: &str, silent: &Silent) -> Sile
     missing
 }
 
-/// The partitions of a topic, or the `only` one, that a query can read, and the brokers for want of
-/// which it cannot read the others. It can wait for an election among live brokers.
+/// Returns the partitions of a topic (or just `only`) that a query can read, and the unreachable
+/// brokers that hold the rest. A leaderless partition is readable if all its replicas are
+/// reachable, since a query can wait for the election.
 pub(super) fn readable_partitions(
     broker: &Broker,
     name: &str,
@@ -86,7 +87,7 @@ pub(super) fn readable_partitions(
     Ok((readable, silent))
 }
 
-/// Responds with the members of an object, and `silent`.
+/// Responds with the fields of `value`, plus the field `silent`.
 pub(super) fn partial(value: &impl Serialize, silent: &Silent) -> Result<Answer, Problem> {
     #[derive(Serialize)]
     struct Partial<'p, T> {

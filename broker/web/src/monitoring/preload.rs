@@ -1,4 +1,4 @@
-//! Keeps the results of the topics that dashboards name in memory, whether somebody looks or not.
+//! Keeps the results of topics used by dashboards in memory, even while nobody views them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use tokio::task::JoinSet;
 
 use super::dashboards;
 
-/// Further topics are loaded by their first request.
+/// The most topics to preload. Others are loaded on their first request.
 const TOPICS_MAX: usize = 100;
 const INTERVAL: Duration = Duration::from_secs(5);
-/// After a start, partitions have no leader at first.
+/// The initial retry interval. It is short, since partitions briefly lack a leader at startup.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The `compare` shifts of the charts of each topic.
+/// For each charted topic, the time shifts of its charts' `compare` options, in milliseconds.
 type Charted = BTreeMap<String, BTreeSet<i64>>;
 
-/// Follows the stored dashboards until it is dropped.
+/// Keeps a preload task running for each topic of the stored dashboards, until it is dropped.
 pub(crate) async fn preload_dashboards(broker: Arc<Broker>) {
     let controller = &broker.node.controller;
     let mut changes = controller.changes();
@@ -40,7 +40,7 @@ pub(crate) async fn preload_dashboards(broker: Arc<Broker>) {
                     "dashboards name more topics than are preloaded"
                 );
             }
-            // The new tasks continue where these are cancelled.
+            // Restart all tasks. The new ones resume where the cancelled ones stopped.
             tasks.shutdown().await;
             for (topic, compares_ms) in topics.into_iter().take(TOPICS_MAX) {
                 let compares_ms = Vec::from_iter(compares_ms);
@@ -69,13 +69,14 @@ async fn keep_loaded(broker: Arc<Broker>, topic: String, compares_ms: Vec<i64>) 
         let loading = (broker.results).preload(&topic, &compares_ms, clock::now_ms());
         let pause = match loading.await {
             Err(NoSeries::Results(error @ ResultsError::Unreadable { .. })) => {
-                // The chart's own request reports the error to its viewer.
+                // Log only at debug level, since the chart's own request shows the error to the
+                // user.
                 logging::debug!(%error, "cannot preload the results of a dashboard");
                 let pause = retry;
                 retry = INTERVAL.min(retry * 2);
                 pause
             }
-            // A topic may be declared after its dashboard.
+            // Keep trying after other errors too: a topic may be created after its dashboard.
             Ok(()) | Err(_) => INTERVAL,
         };
         tokio::time::sleep(pause).await;

@@ -1,4 +1,4 @@
-//! One record, named by its partition and offset.
+//! Reads a single record by its partition and offset.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ struct WholeRecord<'r> {
     value: Option<Base64<'r>>,
 }
 
-/// Is encoded while it is written, so that only the response takes memory.
+/// Bytes that are Base64-encoded during serialisation, so that only the response takes memory.
 struct Base64<'b>(&'b [u8]);
 
 impl Serialize for Base64<'_> {
@@ -27,7 +27,7 @@ impl Serialize for Base64<'_> {
     }
 }
 
-/// `GET /api/topics/TOPIC/record?partition=&offset=`: all bytes of the key and the value.
+/// `GET /api/topics/TOPIC/record?partition=&offset=`: the full key and value, in Base64.
 pub(super) async fn whole(
     broker: &Arc<Broker>,
     request: &ApiRequest,
@@ -42,7 +42,8 @@ pub(super) async fn whole(
     read(broker, request, topic, write).await?
 }
 
-/// Passes the record that the parameters name to `look`, on a blocking thread.
+/// Reads the record at the parameters `partition` and `offset`, and passes it to `look` on a
+/// blocking thread.
 pub(super) async fn read<T: Send + 'static>(
     broker: &Arc<Broker>,
     request: &ApiRequest,
@@ -62,7 +63,7 @@ pub(super) async fn read<T: Send + 'static>(
     let reader = BrokerCluster::new(Arc::clone(&broker.node)).reader(topic.topic_id, partition);
     let chunk = reader.read(offset, 1).await;
     let chunk = chunk.map_err(|error| Problem::unavailable(error.to_string()))?;
-    // The batch may have to be decompressed.
+    // Use a blocking thread, because the batch may have to be decompressed.
     let found = tokio::task::spawn_blocking(move || {
         let offsets = offset..offset.saturating_add(1);
         let batch = match records::pieces(&chunk.slices, &offsets).next()? {

@@ -1,4 +1,4 @@
-//! A response that is whole, or that is generated while it is sent.
+//! API responses, which are either buffered whole or generated while they are sent.
 
 use std::io::{self, Write};
 
@@ -12,17 +12,18 @@ use super::{Answer, JSON, Problem};
 
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The parts of a JSON text. Each is small.
+/// A JSON text as a sequence of small fragments.
 pub(crate) type Fragments = Box<dyn Iterator<Item = String> + Send>;
 
 pub(crate) enum Reply {
     Whole(Answer),
-    /// JSON with the status 200.
+    /// The chunks of a JSON body, sent with status 200.
     Streamed(Box<dyn Iterator<Item = Bytes> + Send>),
 }
 
 impl Reply {
-    /// Streams the text unless it is short. `memory` is dropped with the data behind it.
+    /// Builds a reply, which is streamed unless it fits in one chunk. `memory` is held until the
+    /// data behind `fragments` is dropped.
     pub fn of(fragments: Fragments, memory: impl Send + 'static) -> Reply {
         let mut fragments = fragments.fuse();
         let mut chunks = std::iter::from_fn(move || {
@@ -40,7 +41,7 @@ impl Reply {
         }
     }
 
-    /// For a transport that cannot stream, and copies the body into a frame.
+    /// Buffers the whole body, for a transport that cannot stream and copies it into a frame.
     pub async fn into_answer(self) -> Answer {
         let chunks = match self {
             Reply::Whole(answer) => return answer,
@@ -63,7 +64,7 @@ impl From<Problem> for Reply {
     }
 }
 
-/// Answers with a value as JSON.
+/// Serialises a value as a JSON response.
 pub fn json(value: &impl Serialize) -> Result<Answer, Problem> {
     let mut body = Buffer::new();
     match serde_json::to_writer(&mut body, value) {
@@ -95,7 +96,7 @@ impl Write for Buffer {
     fn write(&mut self, more: &[u8]) -> io::Result<usize> {
         let length = self.bytes.len() + more.len();
         if length > self.bytes.capacity().max(UNRESERVED_BYTES_MAX) {
-            // While it moves, the old buffer exists beside the new one.
+            // Grow by half, but reserve twice that size: both buffers exist during reallocation.
             let bytes = length / 2 * 3;
             self.memory
                 .try_resize(2 * bytes)
@@ -111,8 +112,8 @@ impl Write for Buffer {
     }
 }
 
-/// An object with an array whose items are made while they are written. As a tree of values, a long
-/// array would take ten times its text.
+/// A JSON object with an array whose items are generated during serialisation. As a tree of
+/// `Value`s, a long array would take ten times the memory of its text.
 pub(super) struct WithArray<I> {
     pub name: &'static str,
     pub items: I,
@@ -131,7 +132,7 @@ impl<I: Iterator<Item: Serialize> + Clone> Serialize for WithArray<I> {
     }
 }
 
-/// Such an array alone.
+/// A JSON array whose items are generated during serialisation.
 pub(super) struct Items<'a, I>(pub &'a I);
 
 impl<I: Iterator<Item: Serialize> + Clone> Serialize for Items<'_, I> {

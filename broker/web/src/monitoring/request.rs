@@ -39,7 +39,7 @@ struct Sent {
 }
 
 impl ApiRequest {
-    /// `target` is the path and query, as in an HTTP request line.
+    /// Parses a request. `target` is the path and query, as in an HTTP request line.
     pub fn new(method: &str, target: &str, body: Bytes) -> Result<ApiRequest, Problem> {
         let method = Method::from_bytes(method.as_bytes())
             .map_err(|_| Problem::bad_request("the HTTP method is invalid"))?;
@@ -69,7 +69,8 @@ impl ApiRequest {
             && matches!(&self.path[..], [api, topics, _, last] if [api, topics, last] == ["api", "topics", "import"])
     }
 
-    /// True if the body has alerts. In API version 1, a POST with a form or no body lists them.
+    /// True if the request posts alerts. In API version 1, a POST with a form or no body lists
+    /// them.
     pub(crate) fn posts_alerts(&self) -> bool {
         let has_alerts = || {
             self.body.trim_ascii_start().starts_with(b"[")

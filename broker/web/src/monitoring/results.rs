@@ -1,4 +1,4 @@
-//! The results of aggregations, for charts and other programs.
+//! The routes that read job results, for charts and other clients.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ const GROUPS_MAX: i64 = 50;
 const POINTS_DEFAULT: i64 = 400;
 const POINTS_MAX: i64 = 2_000;
 
-/// For a group column that is called like another parameter, as in `group.limit=5`.
+/// Marks a parameter as a group column, in case its name clashes, as in `group.limit=5`.
 const GROUP_PREFIX: &str = "group.";
 
 impl From<ResultsError> for Problem {
@@ -61,7 +61,7 @@ impl From<NoSeries> for Problem {
 }
 
 /// `GET /api/topics/TOPIC/results`: results as they are in the topic, or the current rows of a
-/// table, with the address of the next page.
+/// table, with the URL of the next page.
 pub(super) async fn list(
     broker: &Arc<Broker>,
     topic: &str,
@@ -71,7 +71,7 @@ pub(super) async fn list(
     const WITH_MATCH: [&str; 6] = ["from", "to", "order", "match", "limit", "cursor"];
     let topic = broker.results.topic(topic)?;
     let now_ms = clock::now_ms();
-    // For windows, a group column of this name takes precedence, as in earlier releases.
+    // For windows, a group column named `match` overrides that parameter, as in earlier releases.
     let has_match = topic.is_table() || topic.group_columns().all(|name| name != "match");
     let filter = match has_match {
         true => GroupFilter {
@@ -131,13 +131,14 @@ pub(super) async fn list(
     })
 }
 
-/// `GET /api/topics/TOPIC/extent`: the oldest and the newest step of a chart that has results.
+/// `GET /api/topics/TOPIC/extent`: the time ranges of the oldest and newest chart steps with
+/// results.
 pub(super) async fn extent(
     broker: &Arc<Broker>,
     topic: &str,
     request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    /// Sessions and single rows have no step of their own.
+    /// The minimum step, needed because sessions and single rows have no step of their own.
     const STEP_MS_MIN: i64 = 1_000;
     let topic = broker.results.charted(topic)?;
     if topic.plan.writes_table() {
@@ -156,7 +157,7 @@ pub(super) async fn extent(
     json(&serde_json::json!({ "oldest": oldest.map(step), "newest": newest.map(step) }))
 }
 
-/// The address of the next page. Times that counted from now are written out.
+/// Builds the URL of the next page. Relative times are replaced by absolute ones.
 fn address(
     request: &ApiRequest,
     topic: &ResultTopic,
@@ -179,7 +180,7 @@ fn address(
     }
     let cursor = format!("{},{}", next.window_end(order), next.group());
     query.append_pair("cursor", &cursor);
-    // Topics have names that need no encoding.
+    // Topic names need no percent-encoding.
     format!("/api/topics/{}/results?{}", topic.name(), query.finish())
 }
 
@@ -195,7 +196,7 @@ fn cursor(request: &ApiRequest, order: Order) -> Result<Option<Place>, Problem> 
     place.map(Some).ok_or_else(wrong)
 }
 
-/// Clients may have written JSON with line breaks. In a valid text, these are only white space.
+/// Removes line breaks from JSON that a client wrote. In valid JSON they are only white space.
 fn in_one_line(json: &Bytes) -> Bytes {
     let is_break = |byte: &u8| matches!(byte, b'\n' | b'\r');
     match json.iter().any(is_break) {
@@ -208,7 +209,7 @@ fn in_one_line(json: &Bytes) -> Bytes {
     }
 }
 
-/// What a chart draws.
+/// The response to a chart request: the series, with alert marks and caveats.
 #[derive(Debug, Serialize)]
 struct Drawing {
     #[serde(flatten)]
@@ -220,7 +221,7 @@ struct Drawing {
     incomplete: Incomplete,
 }
 
-/// `GET /api/topics/TOPIC/chart`: a column for the largest groups, over time.
+/// `GET /api/topics/TOPIC/chart`: time series of one column for the largest groups.
 pub(super) async fn chart(
     broker: &Arc<Broker>,
     rights: &Rights,
@@ -250,7 +251,7 @@ pub(super) async fn chart(
     })
 }
 
-/// `GET /api/topics/TOPIC/incomplete`: the times whose results may differ from the query.
+/// `GET /api/topics/TOPIC/incomplete`: the time ranges whose results may be incomplete.
 pub(super) fn incomplete(broker: &Broker, topic: &str) -> Result<Answer, Problem> {
     if broker.node.topics.by_name(topic).is_none() {
         return Err(Problem::not_found(format!(
@@ -303,7 +304,8 @@ fn column(topic: &ResultTopic, name: Option<&str>) -> Result<usize, Problem> {
     })
 }
 
-/// Begins to pass on results as they come. `last_event` is the position that a client saw last.
+/// Starts to follow a topic's results. `last_event` is the client's `Last-Event-ID`, to resume
+/// from.
 pub async fn follow(
     broker: &Arc<Broker>,
     topic: &str,
@@ -327,7 +329,7 @@ pub async fn follow(
     Ok(broker.results.follow(&topic, begin, filter).await?)
 }
 
-/// Reads a number of things, from 1 to `most`.
+/// Parses a parameter that must be a count from 1 to `most`.
 fn amount(request: &ApiRequest, name: &str, default: i64, most: i64) -> Result<usize, Problem> {
     let number = request.number(name)?.unwrap_or(default);
     match usize::try_from(number) {
@@ -338,7 +340,7 @@ fn amount(request: &ApiRequest, name: &str, default: i64, most: i64) -> Result<u
     }
 }
 
-/// Every parameter that is none of `others` must name a group column.
+/// Builds a group filter from the parameters. Each one not in `others` must name a group column.
 pub(super) fn filter(
     topic: &ResultTopic,
     request: &ApiRequest,

@@ -1,4 +1,4 @@
-//! The schema that a record names.
+//! Looks up the schema whose id is embedded in a record.
 
 use std::sync::Arc;
 
@@ -8,9 +8,9 @@ use streamgauge_node::services::Broker;
 
 use super::{Answer, ApiRequest, Problem, json, record};
 
-/// `GET /api/topics/TOPIC/schema?partition=&offset=`: the schema that a record's value names, or
-/// null; with `part=key`, that of its key. The request names a record instead of an id, so the
-/// right to read the topic is enough.
+/// `GET /api/topics/TOPIC/schema?partition=&offset=`: the schema of a record's value, or null; with
+/// `part=key`, the schema of its key. The request names a record instead of a schema id, so
+/// permission to read the topic is enough.
 pub(super) async fn of_record(
     broker: &Arc<Broker>,
     request: &ApiRequest,

@@ -1,8 +1,8 @@
 //! Begins, finds and ends a session of the web UI on any broker.
 //!
-//! Sessions are stored in the metadata. But people must be able to sign in while the majority is
-//! lost, and such a session stays in the memory of its broker. A session's id is `BROKER.TOKEN`, so
-//! that the others know whom to ask.
+//! Sessions are stored in the metadata. But users must be able to sign in while the majority is
+//! lost, so such a session is kept only in its broker's memory. A session id has the form
+//! `BROKER.TOKEN`, so that other brokers can forward lookups to that broker.
 
 use std::sync::{Arc, PoisonError};
 
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use super::{Answer, ApiRequest, PATIENCE, Problem, ask_one, ask_others, json};
 
-/// Only brokers can ask for this path, since it is outside of `/api`.
+/// The path of session requests between brokers. Clients cannot reach it: it is outside `/api`.
 pub(super) const PATH: &str = "session";
 
 pub(crate) enum Standing {
@@ -34,7 +34,7 @@ pub(crate) enum Standing {
     Unknown,
 }
 
-/// Returns the id. `policy` is the one that has confirmed the password.
+/// Starts a session and returns its id. `policy` must be the one that verified the password.
 pub(crate) async fn begin(broker: &Broker, gate: &Gate, user: &str, policy: &Policy) -> String {
     let draw = || {
         let (token, now_ms) = (BASE64_URL_SAFE_NO_PAD.encode(random_bytes()), now_ms());
@@ -52,13 +52,14 @@ pub(crate) async fn begin(broker: &Broker, gate: &Gate, user: &str, policy: &Pol
     if can_store && store(broker, key_of(&id), begin).await.is_ok() {
         return id;
     }
-    // The first one may yet be committed, and would then outlive a sign-out.
+    // Fall back to an in-memory session with a new id. The first one may still be committed, and
+    // would then outlive a sign-out.
     let (id, begin) = draw();
     change_unstored(broker, key_of(&id), begin);
     id
 }
 
-/// This counts as a use of the session.
+/// Looks up and validates a session. This counts as a use of the session.
 pub(crate) async fn find(broker: &Arc<Broker>, gate: &Gate, id: &str) -> Result<Standing, Problem> {
     let (key, now_ms) = (key_of(id), now_ms());
     let mut session = stored(broker, &key);
@@ -86,7 +87,7 @@ pub(crate) async fn find(broker: &Arc<Broker>, gate: &Gate, id: &str) -> Result<
     Ok(Standing::Valid { user: session.user })
 }
 
-/// Fails if the end cannot be confirmed.
+/// Ends a session. Fails if it cannot confirm that the session has ended.
 pub(crate) async fn end(broker: &Broker, id: &str) -> Result<(), Problem> {
     let key = key_of(id);
     if stored(broker, &key).is_none() {
@@ -107,7 +108,7 @@ fn stored(broker: &Broker, key: &str) -> Option<WebSession> {
     (broker.node.controller).read(|image| image.web_sessions().0.get(key).cloned())
 }
 
-/// Returns once all brokers that answer have applied the change.
+/// Commits a session change, and waits until all brokers that respond have applied it.
 async fn store(broker: &Broker, key: String, change: SessionChange) -> Result<(), Problem> {
     let storing = broker.node.command(Command::WebSession { key, change });
     if !matches!(timeout(PATIENCE, storing).await, Ok(Ok(_))) {
@@ -123,7 +124,7 @@ async fn catch_up(broker: &Broker) -> bool {
     matches!(timeout(PATIENCE, broker.node.catch_up()).await, Ok(Ok(())))
 }
 
-/// Looks for an unstored session, or with DELETE ends it.
+/// Looks up an in-memory session on the broker named in its id, or with DELETE ends it.
 async fn at_owner(
     broker: &Broker,
     method: Method,
@@ -142,7 +143,8 @@ async fn at_owner(
     }
 }
 
-/// Answers another broker.
+/// Handles a peer's request: POST catches up on metadata, and other methods look up or end an
+/// in-memory session.
 pub(super) async fn serve(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
     if request.method == Method::POST {
         return json(&catch_up(broker).await);
@@ -159,7 +161,7 @@ fn here(broker: &Broker, method: &Method, key: String) -> Option<WebSession> {
     change_unstored(broker, key, change)
 }
 
-/// Returns the session after the change.
+/// Applies a change to an in-memory session, and returns the session if it still exists.
 fn change_unstored(broker: &Broker, key: String, change: SessionChange) -> Option<WebSession> {
     let mut sessions = (broker.unstored_sessions.lock()).unwrap_or_else(PoisonError::into_inner);
     for (key, session) in sessions.decide(key.clone(), change) {

@@ -1,5 +1,5 @@
-//! Silences: the list, new ones with their preview, and their end; also dismissals, which take the
-//! same matchers. The notifier's broker answers.
+//! The routes that list, preview, add and end silences, and that dismiss alerts by the same
+//! matchers. Requests are handled by the broker that runs the notifier.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +18,11 @@ use super::alerts::{ask, elsewhere, need_notifier};
 use super::{Answer, ApiRequest, PATIENCE, Problem, alert_json, json};
 
 const HOUR_MS: i64 = 3_600_000;
-/// How far ahead a silence may end.
+/// How far in the future a silence may end.
 const SILENCE_MS_MAX: i64 = 366 * 24 * HOUR_MS;
 const MATCHERS_MAX: usize = 100;
-/// A regular expression is expanded to 2,000 times its length before its compiled size is known.
+/// The limit for the total size of the matchers. A regular expression expands to 2,000 times its
+/// length before its compiled size is known.
 const MATCHERS_BYTES_MAX: usize = 32 << 10;
 const COMMENT_BYTES_MAX: usize = 4_096;
 pub(super) const TOO_MANY: &str = "there are too many silences; help: end some of them first";
@@ -31,10 +32,10 @@ pub(super) const TOO_MANY: &str = "there are too many silences; help: end some o
 struct NewSilence {
     /// An object of labels and their values, or a list of conditions such as `shop=~"a.*"`.
     matchers: Value,
-    /// How long it lasts; or when it ends, in milliseconds since the epoch or as ISO 8601 text.
+    /// The duration. Alternatively, `until` is the end, in epoch milliseconds or as ISO 8601 text.
     hours: Option<f64>,
     until: Option<Value>,
-    /// When it begins; by default now.
+    /// The start time, which defaults to now.
     from: Option<Value>,
     #[serde(default)]
     by: String,
@@ -92,7 +93,7 @@ fn matchers(given: &Value) -> Result<Vec<Matcher>, String> {
     }
 }
 
-/// Called before the matchers are compiled.
+/// Checks the number and total size of matchers. Call it before they are compiled.
 pub(super) fn check_size(count: usize, bytes: usize) -> Result<(), String> {
     if count > MATCHERS_MAX || bytes > MATCHERS_BYTES_MAX {
         return Err(format!(
@@ -126,7 +127,7 @@ pub(super) fn unknown(id: &str) -> Problem {
     Problem::not_found(format!("silence '{id}' does not exist"))
 }
 
-/// All silences, if the notifier is not [`elsewhere`].
+/// Returns all silences. Call it only after [`elsewhere`] returned `None`.
 pub(super) async fn kept(broker: &Broker) -> Result<BTreeMap<u64, Silence>, Problem> {
     match broker.notifier_place() {
         NotifierPlace::Nowhere => Ok(BTreeMap::new()),
@@ -193,7 +194,7 @@ struct Dismissal {
     by: String,
 }
 
-/// `POST /api/alerts/dismiss`: ends the firing alerts of rules that match.
+/// `POST /api/alerts/dismiss`: ends the firing rule alerts that match the given matchers.
 pub(super) async fn dismiss(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     let refusal = |reason: String| Problem::bad_request(format!("this dismissal: {reason}"));
     let wanted = serde_json::from_slice::<Dismissal>(&request.body);

@@ -1,4 +1,4 @@
-//! The ad hoc queries for the source records behind a value of a chart.
+//! Generates ad hoc queries that find the source records behind a value in a chart.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use streamgauge_physical_plan::plan::Plan;
 
 use super::{Answer, ApiRequest, Problem, json};
 
-/// `GET /api/topics/TOPIC/window/queries?column=&start=&end=&group=`. That no query gives the
-/// records is a successful answer, with the reason.
+/// `GET /api/topics/TOPIC/window/queries?column=&start=&end=&group=`. If no query can find the
+/// records, the response still succeeds, and gives the reason.
 pub(super) async fn write(
     broker: &Arc<Broker>,
     request: &ApiRequest,
@@ -43,8 +43,8 @@ pub(super) async fn write(
     json(&serde_json::json!({ "queries": queries, "reason": reason }))
 }
 
-/// The name and the value of each group column. They come from the parameter `key`, as a chart has
-/// it, or else from the JSON object `group`.
+/// Returns the name and value of each group column. The values come from the parameter `key`, in a
+/// chart's format for group keys, or else from the JSON object in `group`.
 pub(super) fn group(
     request: &ApiRequest,
     plan: &Plan,

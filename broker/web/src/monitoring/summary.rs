@@ -1,4 +1,4 @@
-//! Whether all is well: how many records come in, and how far the jobs are behind.
+//! The cluster summary: the rate of incoming records, and how far the jobs are behind.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use super::partial::{gather, partial};
 use super::{Answer, ApiRequest, Problem, Scope, json};
 use crate::freshness::Freshness;
 
-/// Maximum number of jobs in an answer.
+/// The maximum number of jobs in a response.
 const JOBS_MAX: usize = 20;
 
-/// One broker's part of the answer.
+/// One broker's part of the summary.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Part {
-    /// The time of the last value of both lines.
+    /// The time of the last sample in `records_line` and `behind_line`.
     at: i64,
     records_line: Vec<f64>,
     behind_line: Vec<f64>,
@@ -35,24 +35,24 @@ struct Behind {
     /// True if the source is idle, so that `behind` is the age of its last record.
     #[serde(default)]
     is_quiet: bool,
-    /// True if the job keeps up with another job, and so is as fresh as that one.
+    /// True if the job reads another job's results and keeps up with them, so it is equally fresh.
     #[serde(default)]
     follows_source: bool,
 }
 
-/// The answer for the whole cluster. The lines have a value for each five seconds, the last one for
-/// now.
+/// The summary of the whole cluster. The time series have one value every five seconds, with the
+/// current one last.
 #[derive(Debug, PartialEq, Serialize)]
 struct Summary {
-    /// Records a second, without results.
+    /// Incoming records per second, excluding job results.
     records_in: f64,
     records_line: Vec<f64>,
-    /// Results a second.
+    /// Job results per second.
     results: f64,
-    /// The jobs that are furthest behind, then the quiet ones by their last record, and then those
-    /// that follow their source.
+    /// The active jobs, furthest behind first; then idle ones, most recent record first; then those
+    /// that keep up with an upstream job.
     jobs: Vec<Behind>,
-    /// Of the job that was furthest behind at that time, in milliseconds.
+    /// The largest delay of any job at each sample, in milliseconds.
     behind_line: Vec<f64>,
 }
 
@@ -93,8 +93,8 @@ fn part(broker: &Broker) -> Part {
 }
 
 fn sum_up(parts: Vec<Part>) -> Summary {
-    // A broker may have taken its last sample while another had not. The lines end with the last
-    // time that all know.
+    // One broker may be a sample ahead of another, so end the series at the latest time that all
+    // have sampled.
     let newest = parts.iter().map(|part| part.at).max().unwrap_or(0);
     let is_current = |part: &&Part| newest - part.at <= SAMPLE_INTERVAL_MS;
     let current: Vec<&Part> = parts.iter().filter(is_current).collect();
@@ -117,7 +117,7 @@ fn sum_up(parts: Vec<Part>) -> Summary {
     }
 }
 
-/// Joins lines that end at the same time. They may begin at different ones.
+/// Combines time series element by element with `add`. They are aligned at their ends.
 fn joined(lines: &[&[f64]], add: fn(f64, f64) -> f64) -> Vec<f64> {
     let length = lines.iter().map(|line| line.len()).max().unwrap_or(0);
     let mut joined = vec![0.0; length.min(SAMPLES_MAX)];
@@ -139,7 +139,7 @@ fn furthest_behind(mut jobs: Vec<Behind>) -> Vec<Behind> {
     jobs
 }
 
-/// One digit is enough for people, and keeps answers short.
+/// Rounds to one decimal place, which is enough for display and keeps responses short.
 fn rounded(value: f64) -> f64 {
     (value * 10.0).round() / 10.0
 }

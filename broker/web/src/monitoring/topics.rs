@@ -1,4 +1,4 @@
-//! The topics of the cluster: what is in them, and how fast it comes.
+//! The routes that list and describe topics, with their size and throughput.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use super::request::Scope;
 use super::{Answer, ApiRequest, Problem, json};
 use crate::availability::Trouble;
 
-/// What a broker knows of a topic whose partitions it leads, or some of them.
+/// The statistics of a topic, summed over the partitions that a broker leads.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Led {
-    /// Records a second; `None` if the flow is not known yet.
+    /// Records per second, or `None` if the rate is not known yet.
     per_second: Option<f64>,
     bytes: u64,
-    /// The offsets between the starts and the ends.
+    /// The sum over the partitions of high watermark minus log start offset.
     #[serde(default)]
     offsets: i64,
-    /// By partition, if they were requested. Only brokers exchange this.
+    /// The state of each partition, if requested. This field is only sent between brokers.
     #[serde(default, skip_serializing_if = "HashMap::is_empty")]
     states: HashMap<i32, LedPartition>,
 }
@@ -47,7 +47,7 @@ struct TopicLine {
     name: String,
     partitions: i32,
     replicas: usize,
-    /// These three are `None` while a partition is missing.
+    /// This field, `bytes` and `offsets` are `None` while any partition's data is missing.
     per_second: Option<f64>,
     bytes: Option<u64>,
     offsets: Option<i64>,
@@ -56,7 +56,7 @@ struct TopicLine {
     /// -1 if records are kept whatever their age.
     retention_ms: i64,
     is_compacted: bool,
-    /// The topic that a derived one is made from.
+    /// The source topic, if this is a derived topic.
     source: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     mirror_link: Option<String>,
@@ -74,7 +74,7 @@ struct TopicLine {
 struct PartitionLine {
     partition: i32,
     replicas: Vec<i32>,
-    /// `None` if no broker answers as the leader.
+    /// The leader's view of the partition. `None` if no broker responds as its leader.
     #[serde(flatten)]
     led: Option<LedPartition>,
 }
@@ -90,7 +90,7 @@ struct LedPartition {
     bytes: u64,
 }
 
-/// What a restore from the remote store would have.
+/// A topic's backup status: up to when a restore from the remote store would recover it.
 #[derive(Debug, Serialize)]
 struct Backup {
     is_enabled: bool,
@@ -98,8 +98,8 @@ struct Backup {
     cluster_saved_ms: Option<i64>,
 }
 
-/// `GET /api/topics?filter=&limit=`: the topics with the most records a second first. Internal
-/// topics are there if the filter begins like their names.
+/// `GET /api/topics?filter=&limit=`: lists the topics, highest record rate first. Internal topics
+/// are included only if the filter starts with `__`.
 pub(super) async fn list(
     broker: &Arc<Broker>,
     rights: &Rights,
@@ -134,7 +134,7 @@ pub(super) async fn list(
     partial(&listed, &all_missing)
 }
 
-/// `GET /api/topics/TOPIC?partitions=`: with the state of that many partitions.
+/// `GET /api/topics/TOPIC?partitions=N`: describes a topic and its first N partitions.
 pub(super) async fn describe(
     broker: &Arc<Broker>,
     request: &ApiRequest,
@@ -166,7 +166,7 @@ pub(super) async fn describe(
     partial(&line, &missing)
 }
 
-/// The states of the first `count` partitions that this broker leads.
+/// Returns the state of each partition below index `count` that this broker leads.
 fn states_here(broker: &Broker, topic: &TopicHandle, count: i32) -> HashMap<i32, LedPartition> {
     let states = (0..count.min(topic.partition_count())).filter_map(|index| {
         let partition = topic.partition(index)?;
@@ -201,7 +201,8 @@ fn line(
         (broker.node.controller).read(|image| image.topic_by_id(topic.topic_id).cloned());
     let trouble = declared.as_ref().map(|it| Trouble::of(&broker.node, it));
     let trouble = trouble.unwrap_or_default();
-    // The link applies the retention of a mirror, so the log's config has none.
+    // Read a mirror's retention from the metadata. The link applies it, so the log's config has
+    // none.
     let retention_of_mirror = broker.node.controller.read(|image| {
         image.mirror_link(topic.topic_id)?;
         let configs = &image.topic_by_id(topic.topic_id)?.configs;

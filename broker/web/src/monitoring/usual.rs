@@ -1,7 +1,6 @@
-//! What is usual for a group, as an alert rule about anomalies has learned it. Charts draw it as a
-//! band.
+//! The forecasts that anomaly rules have learned for each group. Charts draw them as a band.
 //!
-//! Only the broker that runs the alert topic's job knows it. The others ask.
+//! Only the broker that runs the alert topic's job has them, so other brokers forward requests.
 
 use std::sync::Arc;
 
@@ -13,19 +12,19 @@ use streamgauge_process::clock;
 
 use super::{Answer, ApiRequest, PATIENCE, Problem, Scope, ask_others, json};
 
-/// How many times one request may name.
+/// The maximum number of times in the parameter `at`.
 const TIMES_MAX: usize = 4_000;
 
-/// What is usual in a window. Without numbers and time, windows at this time of the season are
-/// mostly empty, so that nothing is unusual.
+/// The forecast for one window. If all optional fields are `None`, windows at this point of the
+/// season are mostly empty, so no value counts as an anomaly.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct UsualAt {
-    /// Where the window begins.
+    /// The start of the window.
     pub start_ms: i64,
     pub usual: Option<f64>,
     pub lower: Option<f64>,
     pub upper: Option<f64>,
-    /// How long the rule has still to learn before it can say what is usual.
+    /// The rule's remaining learning time, before which it has no forecast.
     pub learning_ms: Option<i64>,
 }
 
@@ -51,9 +50,9 @@ impl UsualAt {
     }
 }
 
-/// `GET /api/jobs/TOPIC/usual?alert=&group=&at=`: what an alert rule takes for usual. The group is
-/// a JSON object of its columns. `at` names the starts of windows, with commas between them; by
-/// default, it is now.
+/// `GET /api/jobs/TOPIC/usual?alert=&group=&at=`: an anomaly rule's forecast for a group, which is
+/// given as a JSON object of its columns. `at` is a comma-separated list of window starts, and
+/// defaults to now.
 pub(super) async fn find(
     broker: &Arc<Broker>,
     request: &ApiRequest,
@@ -76,7 +75,7 @@ pub(super) async fn find(
     json(&known?)
 }
 
-/// The same for a chart. `None` if nobody knows.
+/// Fetches a group's forecasts from this broker or else the others. `None` if no broker has them.
 pub(super) async fn usual(
     broker: &Arc<Broker>,
     topic: &str,
@@ -93,7 +92,7 @@ pub(super) async fn usual(
         .append_pair("group", group)
         .append_pair("at", &starts.join(","))
         .finish();
-    // Topics have names that need no encoding.
+    // Topic names need no percent-encoding.
     let target = format!("/api/jobs/{topic}/usual?{query}");
     let request = ApiRequest::new("GET", &target, Bytes::new()).ok()?;
     let (answers, _) = ask_others(broker, &request).await;
@@ -104,7 +103,7 @@ pub(super) async fn usual(
     known.next()
 }
 
-/// What the jobs of this broker know.
+/// Returns a group's forecasts if the job runs on this broker.
 async fn here(
     broker: &Broker,
     topic: &str,
@@ -113,7 +112,7 @@ async fn here(
     starts_ms: &[i64],
 ) -> Option<Vec<UsualAt>> {
     let known = broker.jobs.usual(topic, alert, group, starts_ms);
-    // A job does not answer while it waits for a log.
+    // Use a timeout, because a job does not respond while it waits for a log.
     let known = tokio::time::timeout(PATIENCE, known).await.ok()??;
     let known = starts_ms.iter().zip(known);
     Some(known.map(|(at, usual)| UsualAt::new(*at, usual)).collect())

@@ -1,7 +1,7 @@
 //! The source records behind a result: those of its group whose event time lies in its window.
 //!
-//! The query engine finds them, with a query that is derived from the job. So a record is shown as
-//! the row that the job has read: decoded, and for a list its element.
+//! The query engine finds them, with a query derived from the job. A record is therefore shown as
+//! the row that the job read: decoded, and for a list, as the single element.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,13 +27,14 @@ const SHOWN_MAX: usize = 40;
 pub struct WindowRecords {
     pub start_ms: i64,
     pub end_ms: i64,
-    /// How many were found.
+    /// The number of records found, including those that are not shown.
     pub count: u64,
-    /// False if a limit has ended the search, or if a partition is unavailable.
+    /// False if the search stopped at a limit, or if a partition is unavailable.
     pub is_complete: bool,
-    /// True if the job may have counted other copies of `distinct` keys, from other partitions.
+    /// True if the job may have kept different duplicates of a `distinct` key, from other
+    /// partitions.
     pub is_approximate: bool,
-    /// The first of them, by their event time.
+    /// The earliest of the records by event time, at most `SHOWN_MAX`.
     pub records: Vec<ShownRecord>,
 }
 
@@ -41,25 +42,27 @@ pub struct WindowRecords {
 struct Found {
     #[serde(flatten)]
     window: WindowRecords,
-    /// The least and the greatest Kafka timestamp of the records. They bound a query for them.
+    /// The minimum and maximum Kafka timestamp of the records, for bounding a query that reads
+    /// them.
     timestamps: Option<[i64; 2]>,
 }
 
-/// One query of a listing.
+/// The state accumulated while running one query of a `Listing`.
 struct Pass {
     found: Found,
     duplicates: Duplicates,
 }
 
-/// `GET /api/topics/TOPIC/window?start=&end=&group=`. The bounds are event times; without an end,
-/// it is that of the window. The group is a JSON object of its columns.
+/// `GET /api/topics/TOPIC/window?start=&end=&group=`: the source records of a group in a range of
+/// event time. `end` defaults to the end of the window. `group` is a JSON object of its columns.
 pub(super) async fn find(
     broker: &Arc<Broker>,
     caller: &Arc<Caller>,
     request: &ApiRequest,
     topic: &str,
 ) -> Result<Answer, Problem> {
-    // A broker of 0.1.6 would add this answer to its own, and count records twice.
+    // Reject forwarded requests: a 0.1.6 broker would add this response to its own, and count
+    // records twice.
     if request.scope == Scope::Broker {
         return Err(Problem::unavailable("ask an upgraded broker"));
     }
@@ -102,7 +105,7 @@ pub(super) async fn find(
         passes,
         mut duplicates,
     } = written.map_err(Problem::bad_request)?;
-    // A query needs all partitions.
+    // Return no records if any source partition is unreadable, since the query needs all of them.
     let missing =
         readable_partitions(broker, source, None).map_or_else(|_| Silent::new(), |it| it.1);
     if !missing.is_empty() {
@@ -177,10 +180,10 @@ impl Found {
     }
 }
 
-/// The values of the [`PLACE_COLUMNS`].
+/// The values of the [`PLACE_COLUMNS`]: partition, offset, key, timestamp and event time.
 type Place = (i32, i64, Option<serde_json::Value>, i64, i64);
 
-/// Returns the row's own members with their opening brace, and its place.
+/// Splits a JSON row into the record's own fields, without the closing brace, and its `Place`.
 fn split(row: &str) -> Option<(&str, Place)> {
     let at = row.rfind(&format!("\"{}\":", PLACE_COLUMNS[0]))?;
     let mut place: serde_json::Value = format!("{{{}", &row[at..]).parse().ok()?;

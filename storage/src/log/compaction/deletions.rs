@@ -1,18 +1,17 @@
-//! When a log has expired deletions. A log without new records has no other reason for a
-//! compaction.
+//! Tracks when a log's tombstones expire, which triggers compaction even without new records.
 
 use std::sync::{MutexGuard, PoisonError};
 
 use crate::log::{LogReader, Shared};
 
-/// What the last compaction has left. It is not stored.
+/// The tombstones that the last compaction retained. Kept only in memory.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::log) enum Deletions {
     /// There has been no compaction since the log was opened.
     #[default]
     Unknown,
     None,
-    /// All may go at this time.
+    /// All retained tombstones have expired at this time.
     ExpireAt(i64),
 }
 
@@ -25,9 +24,9 @@ impl Shared {
 }
 
 impl LogReader {
-    /// Whether the compacted part of the log may have deletions that have all expired. If an
-    /// earlier process has compacted it, they are taken to expire `retention_ms` after the first
-    /// call, so that a restart does not rewrite every log at once.
+    /// Whether the compacted part of the log may contain tombstones, all of them expired. If it was
+    /// compacted before a restart, they are assumed to expire `retention_ms` after the first call,
+    /// so that a restart does not rewrite every log at once.
     pub fn has_expired_deletions(&self, retention_ms: i64, now_ms: i64) -> bool {
         let mut deletions = self.shared.deletions();
         if matches!(*deletions, Deletions::Unknown) && self.compacted_to() > self.log_start_offset()

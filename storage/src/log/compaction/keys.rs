@@ -5,7 +5,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-/// The hash in two parts, and the offset plus one; zeros are a free slot.
+/// The two halves of a key's hash, and its offset plus one. A free slot is all zeros.
 type Slot = [u64; 3];
 
 const SLOT_BYTES: u64 = size_of::<Slot>() as u64;
@@ -32,8 +32,7 @@ impl Keys {
         }
     }
 
-    /// Notes the offset of a key, which is later than those noted before. Returns `false` if the
-    /// table is full.
+    /// Sets a key's offset. Offsets must be added in order. Returns `false` if the table is full.
     #[must_use]
     pub fn put(&mut self, key: &[u8], offset: i64) -> bool {
         let hash = self.hash(key);
@@ -51,13 +50,13 @@ impl Keys {
         true
     }
 
-    /// The newest noted offset of a key.
+    /// The newest offset that was added for a key.
     pub fn newest(&self, key: &[u8]) -> Option<i64> {
         let slot = self.slots.get(self.slot_of(self.hash(key)))?;
         i64::try_from(slot[2].checked_sub(1)?).ok()
     }
 
-    /// Doubles the memory. Only for a batch that does not fit even alone.
+    /// Doubles the table's size. Used only if the keys of a single batch do not fit.
     pub fn grow(&mut self) {
         let larger = vec![[0; 3]; self.slots.len() * 2];
         for slot in std::mem::replace(&mut self.slots, larger) {
@@ -68,7 +67,7 @@ impl Keys {
         }
     }
 
-    /// The part of the memory that is used.
+    /// The fraction of slots in use.
     pub fn utilization(&self) -> f64 {
         self.used as f64 / self.slots.len() as f64
     }

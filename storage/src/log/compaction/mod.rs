@@ -1,16 +1,15 @@
-//! Compaction: of each key, only the newest record stays.
+//! Log compaction, which retains only the newest record of each key.
 //!
-//! A [`Compaction`] works on the sealed, committed segments of one log, on any thread, in steps. It
-//! first notes the newest offset of each key in the part that has not been compacted yet. Then it
-//! writes the segments anew, from the log's first on, and merges small neighbours. The log's owner
-//! swaps each finished segment in ([`Log::swap_in`]), one after the other: a deletion must not go
-//! before the records that it deletes. Whoever compacts does the syncs for that, so that the owner
-//! does not wait for the disk.
+//! A [`Compaction`] processes the sealed, committed segments of one log in steps, on any thread. It
+//! first maps each key in the uncompacted part to its newest offset. Then it rewrites the segments,
+//! oldest first, and merges small neighbours. The log's owner swaps the finished segments in
+//! ([`Log::swap_in`]) in order, because a tombstone must not be removed before the records that it
+//! deletes. The compacting thread does the syncs, so that the owner does not wait for the disk.
 //!
 //! Offsets and Raft indexes never change. A batch that loses some of its records still covers the
-//! same offsets. Where whole entries go, one frame stands for all neighbours of the same term, a
-//! gap ([`StampedBatch::gap`]). So every entry still has its index and its term, frames still
-//! follow each other, and the log takes as much space as what is left in it.
+//! same offsets. Consecutive removed entries of the same term are replaced by one placeholder
+//! frame, a gap ([`StampedBatch::gap`]). So every entry keeps its index and term, frames stay
+//! contiguous, and the log needs space only for what is retained.
 //!
 //! ```text
 //! NNN.log.cleaned, NNN.txnindex.cleaned, …   a new segment, until it is swapped in
@@ -52,7 +51,7 @@ pub use rules::{InternalFate, InternalRule};
 pub(super) use swap::{CHECKPOINT_FILE, read_checkpoint};
 pub use swap::{CleanedSegment, Dirt, Swap};
 
-/// What the names of files end in that are not swapped in yet.
+/// The file name suffix of a compacted segment that is not swapped in yet.
 pub(super) const ENDING: &str = ".cleaned";
 
 /// A step reads about this many bytes, or one batch.
@@ -61,50 +60,50 @@ const STEP_BYTES: usize = if cfg!(test) { 300 } else { 1024 * 1024 };
 /// How a log is to be compacted.
 #[derive(Debug, Clone)]
 pub struct CompactionSettings {
-    /// How long deletions stay (`delete.retention.ms`).
+    /// How long tombstones are retained (`delete.retention.ms`).
     pub delete_retention_ms: i64,
     /// Records younger than this are not compacted (`min.compaction.lag.ms`).
     pub lag_ms_min: i64,
-    /// The most memory for the keys of the log.
+    /// The memory limit for the key map.
     pub key_bytes_max: u64,
-    /// The part of that memory that may be used before the keys count as full.
+    /// The fraction of the key map's slots that may be used before it counts as full.
     pub load_factor: f64,
     pub internal: InternalRule,
 }
 
-/// What the owner of a log knows when a compaction begins.
+/// The partition state that limits a compaction, captured by the log's owner at its start.
 #[derive(Debug)]
 pub struct Bounds {
-    /// No offset at or above this is touched: the last stable offset.
+    /// The last stable offset. Only records below it are compacted.
     pub offset_limit: i64,
     pub committed: RaftIndex,
     pub producers: HashMap<i64, LastBatch>,
-    /// All replicas have compacted their logs up to here, this one included. Later deletions and
-    /// markers stay.
+    /// The offset up to which all replicas, including this one, have compacted their logs. Later
+    /// tombstones and transaction markers are retained.
     pub deletions_to: i64,
     pub now_ms: i64,
 }
 
 /// The result of a step.
 pub enum Step {
-    /// This many bytes were read and written.
+    /// The step read and wrote this many bytes.
     Worked(usize),
     /// Swap this segment in before the next step; see [`Log::swap_in`].
     Cleaned(Box<CleanedSegment>),
-    /// All is swapped in. Pass the offset to [`Log::note_compaction`].
+    /// All segments are swapped in. Pass the outcome's offset to [`Log::note_compaction`].
     Done(Outcome),
     /// The log's files are gone.
     Gone,
 }
 
-/// What a compaction has done.
+/// The result of a finished compaction.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Outcome {
     /// The log is compacted up to this offset.
     pub compacted_to: i64,
     pub bytes_before: u64,
     pub bytes_after: u64,
-    /// The part of the memory for keys that was used.
+    /// The fraction of the key map that was used.
     pub key_utilization: f64,
 }
 
@@ -114,11 +113,11 @@ pub struct Compaction {
     shared: Arc<Shared>,
     epochs: EpochTable,
     segment_bytes: u64,
-    /// Segments whose times lie further apart stay apart, since retention removes only whole ones.
+    /// The maximum time span of a merged segment. Retention removes only whole segments.
     span_ms_max: i64,
     index_interval_bytes: u32,
-    /// The segments to compact, from the log's first on. Those that have been written anew are
-    /// taken out, so that their files can go.
+    /// The segments still to compact, oldest first. Rewritten ones are removed from this list, so
+    /// that their files can be released.
     segments: Vec<Arc<Segment>>,
     /// The base offset of the first segment.
     start: i64,
@@ -129,19 +128,19 @@ pub struct Compaction {
     outcome: Outcome,
 }
 
-/// The files of all segments that become one are open together.
+/// The maximum number of segments merged into one. Their files are all open at once.
 const GROUP_SEGMENTS_MAX: usize = 128;
 
 enum Phase {
-    /// Has to learn which transactions were aborted; `segment` is the first to note.
+    /// Loads the aborted transactions. `segment` is the first one to scan for keys.
     Begun { segment: usize, offset_limit: i64 },
-    /// Notes the keys, from this position of this segment.
+    /// Builds the key map, continuing at `position` in `segment`.
     Noting { segment: usize, position: u64 },
-    /// Writes the segments anew.
+    /// Rewrites the segments.
     Rewriting { rewrite: Option<Box<Rewrite>> },
 }
 
-/// Makes files beside a log for as long as that log exists.
+/// Creates files in a log's directory, but only while that log exists.
 #[derive(Clone)]
 struct Files {
     disk: Arc<dyn Disk>,
@@ -149,8 +148,8 @@ struct Files {
     is_open: Arc<Mutex<bool>>,
 }
 
-/// Held by a log. Once it is dropped, no compaction makes files in the log's directory, which may
-/// be about to be removed.
+/// A guard held by a log. Once it is dropped, compactions create no more files in the log's
+/// directory, which may be about to be removed.
 pub(super) struct Gate(Arc<Mutex<bool>>);
 
 impl Default for Gate {
@@ -170,8 +169,8 @@ impl Files {
         *self.is_open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Creates a file; `None` if the log is gone. An older file of that name is removed and not
-    /// emptied, since an earlier compaction may still have it open.
+    /// Creates a file; `None` if the log is gone. An existing file of that name is unlinked rather
+    /// than truncated, since an earlier compaction may still have it open.
     fn create(&self, name: &str) -> io::Result<Option<Arc<dyn DiskFile>>> {
         let is_open = self.is_open.lock().unwrap_or_else(PoisonError::into_inner);
         if !*is_open {
@@ -214,7 +213,7 @@ impl Log {
         let dirty_from = if end > compacted_to {
             compacted_to
         } else if reader.has_expired_deletions(settings.delete_retention_ms, bounds.now_ms) {
-            // The last segment is read again, since the rules must know the last batch.
+            // Rescan the last segment, since the rules need to identify the last batch.
             last.base_offset()
         } else {
             return Ok(None);
@@ -254,10 +253,11 @@ impl Log {
 }
 
 impl Compaction {
-    /// Goes on for a bounded time. After an error, drop the compaction: the log is as it was, but
-    /// for the segments that were swapped in.
+    /// Does a bounded amount of work. After an error, drop the compaction: the log is unchanged,
+    /// except for the segments already swapped in.
     pub fn step(&mut self) -> Result<Step, StorageError> {
-        // Removed segments stay readable for snapshots, so no failed read tells of retention.
+        // Check whether retention has removed the next segment. Reading it would not fail, because
+        // removed segments stay readable for snapshot readers.
         let next = self.segments.first().map(|it| it.base_offset());
         let first = self
             .shared
@@ -274,8 +274,8 @@ impl Compaction {
         }
     }
 
-    /// Whether files went away that the compaction needs. Neither retention nor the removal of the
-    /// log waits for it.
+    /// Whether files that the compaction needs have been removed. Neither retention nor log removal
+    /// waits for a running compaction.
     fn has_lost_files(&self) -> bool {
         let segments = self.shared.segments.load();
         let first = segments.first().map(|first| first.base_offset());
@@ -356,7 +356,7 @@ impl Compaction {
             let id = (segment.base_offset(), frame.position);
             let noted = self.rules.note(id, &frame.header, &frame.bytes());
             if !noted.map_err(|error| unreadable(&segment, &frame, &error))? {
-                // Memory is full. What comes after this is left for the next compaction.
+                // The key map is full. Leave the remaining records for the next compaction.
                 self.begin_rewriting();
                 break;
             }
@@ -403,7 +403,7 @@ impl Compaction {
         })
     }
 
-    /// How many of the first segments become one: as many as fit into a segment, at least one.
+    /// The number of leading segments to merge: as many as fit into one, and at least one.
     fn group_size(&self) -> usize {
         let Some(first) = self.segments.first() else {
             return 0;
@@ -432,7 +432,7 @@ impl Compaction {
     }
 }
 
-/// The error for a sealed segment whose next frame was not read.
+/// Converts a failure to read a sealed segment's next frame into a corruption or I/O error.
 fn unread(segment: &Segment, error: io::Error) -> StorageError {
     match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
@@ -446,8 +446,8 @@ fn unread(segment: &Segment, error: io::Error) -> StorageError {
     }
 }
 
-/// The error for a frame whose records cannot be read or compressed. If the frame is as it was
-/// written, all replicas have it like that, and it is no damage.
+/// The error for a frame whose records cannot be decoded or recompressed. If its checksum matches,
+/// all replicas have the same bytes, so it is not reported as corruption.
 fn unreadable(segment: &Segment, frame: &Frame, error: &batch::ReadError) -> StorageError {
     let bytes = frame.bytes();
     let body = bytes.get(BATCH_PREFIX_BYTES..).unwrap_or_default();

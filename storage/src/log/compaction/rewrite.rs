@@ -1,4 +1,4 @@
-//! Writes what is left of some neighbouring segments as one new segment.
+//! Writes the retained records of neighbouring segments to one new segment.
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, PoisonError};
@@ -24,7 +24,7 @@ use crate::segment::{AppendedFrame, NO_TIMESTAMP, SUFFIXES, Segment, file_name};
 /// A new segment that is being written.
 pub(super) struct Rewrite {
     source: Vec<Arc<Segment>>,
-    /// The source segment that is read, and the position in it.
+    /// The index in `source` of the segment being read, and the read position in it.
     at: usize,
     position: u64,
     next_index: RaftIndex,
@@ -39,12 +39,12 @@ pub(super) struct Rewrite {
     aborted: Vec<AbortedTransaction>,
     index_interval_bytes: u32,
     bytes_since_index: u32,
-    /// Whether anything is different from the source.
+    /// Whether the new segment differs from the source.
     has_changed: bool,
     files: Unfinished,
 }
 
-/// Removed entries that follow each other and have the same term.
+/// A run of consecutive removed entries with the same term.
 struct Gap {
     leader_epoch: i32,
     entries: u32,
@@ -63,13 +63,13 @@ impl Drop for Unfinished {
         let is_open = &self.files.is_open;
         let is_open = is_open.lock().unwrap_or_else(PoisonError::into_inner);
         if !*is_open {
-            // The directory is gone, or another log is there now. That one has removed these files,
-            // and may have made others of the same name.
+            // Remove nothing: the directory is gone, or belongs to a new log. That log has removed
+            // these files, and may have created others with the same names.
             return;
         }
         for suffix in SUFFIXES {
             let name = file_name(self.base_offset, &format!("{suffix}{ENDING}"));
-            // What remains after an error is removed when the log is opened.
+            // Ignore errors: leftover files are removed when the log is opened.
             drop(
                 self.files
                     .disk
@@ -130,7 +130,8 @@ impl Rewrite {
         }))
     }
 
-    /// Reads on for a bounded time. Returns how many bytes were read and written: 0 at the end.
+    /// Rewrites about `STEP_BYTES` of the source. Returns the bytes read and written, or 0 when
+    /// done.
     pub fn go_on(
         &mut self,
         rules: &Rules,
@@ -161,8 +162,8 @@ impl Rewrite {
         })
     }
 
-    /// Damage must not get a new checksum that hides it. The batch's own checksum does not cover
-    /// offset and epoch.
+    /// Verifies a source frame, so that a new checksum cannot hide corruption. The offset and epoch
+    /// are checked separately, because the batch checksum does not cover them.
     fn check(
         &self,
         segment: &Segment,
@@ -197,8 +198,8 @@ impl Rewrite {
             .classify((segment.base_offset(), frame.position), header, &bytes)
             .map_err(|error| unreadable(segment, frame, &error))?;
         if left != Left::Nothing && header.is_control() && !header.is_internal() {
-            // Readers must know an aborted transaction for as long as its marker is there: they may
-            // have read its records from the old files.
+            // Keep an aborted transaction in the index while its marker remains: consumers may have
+            // read its records from the old files.
             let at = aborted.binary_search_by_key(&header.base_offset, |ended| ended.last_offset);
             self.aborted.extend(at.ok().and_then(|at| aborted.get(at)));
         }
@@ -290,7 +291,7 @@ impl Rewrite {
         }
     }
 
-    /// Writes what is gathered and returns how many bytes that were.
+    /// Writes the buffered frames to the file, and returns the number of bytes written.
     fn write(&mut self) -> Result<usize, StorageError> {
         let bytes = std::mem::take(&mut self.unwritten);
         self.file
@@ -304,7 +305,7 @@ impl Rewrite {
         Ok(bytes.len())
     }
 
-    /// The bytes of the old segments and of the new one.
+    /// The sizes in bytes of the old segments together, and of the new one.
     pub fn sizes(&self) -> (u64, u64) {
         let before = self.source.iter().map(|segment| segment.end()).sum();
         (before, self.segment.end() + self.unwritten.len() as u64)
@@ -337,10 +338,10 @@ impl Rewrite {
         }))
     }
 
-    /// Returns whether there are aborted transactions.
+    /// Writes the new segment's index files. Returns whether it has aborted transactions.
     fn write_small_files(&self, epochs: &[EpochEntry], aborted: &AbortedIndex) -> io::Result<bool> {
         let files = &self.files.files;
-        // Held, so that nobody removes the directory while files are made in it.
+        // Hold the lock, so that the directory is not removed while files are created in it.
         let is_open = files.is_open.lock().unwrap_or_else(PoisonError::into_inner);
         if !*is_open {
             return Err(io::ErrorKind::NotFound.into());
@@ -351,8 +352,8 @@ impl Rewrite {
         aborted.save(&*files.disk, &path)
     }
 
-    /// Readers may hold the old segments for a while, and their files go. Those of the new one are
-    /// about to be renamed.
+    /// Pins the old segments and the new one, so that they stay readable while the swap removes the
+    /// old files and renames the new ones.
     fn pin(&self) -> io::Result<()> {
         let pinned = self
             .source

@@ -1,4 +1,4 @@
-//! What stays of each frame: the rules of Kafka's `Cleaner`.
+//! Decides what compaction retains of each frame, by the rules of Kafka's `Cleaner`.
 //!
 //! - A record stays if it is the newest of its key. Records without a key go.
 //! - Records of aborted transactions go at once. A batch of a committed transaction becomes a batch
@@ -34,60 +34,60 @@ use super::{Bounds, CompactionSettings, Deletions};
 use crate::aborted::AbortedTransaction;
 use crate::producer_state::LastBatch;
 
-/// The least time before expired deletions that another replica still needs are tried again.
+/// The minimum retry delay for removing expired tombstones that another replica still needs.
 const RETRY_MS_MIN: i64 = 10_000;
 
-/// What becomes of an entry that never had records.
+/// How compaction treats an internal entry, which is one that never had records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InternalFate {
-    /// Replicas that catch up must hear of it.
+    /// Always retained, because replicas that catch up need it.
     Stays,
-    /// It says a time, which counts until another frame with a time comes.
+    /// Carries a timestamp. Retained until a later frame carries one.
     SaysTime,
     Goes,
-    /// It holds a whole state, which the next frame with this fate replaces.
+    /// Carries a complete state. Retained until the next `SaysState` frame replaces it.
     SaysState,
 }
 
-/// Says what becomes of an internal frame, by its kind and payload.
+/// Classifies an internal frame by its kind and payload.
 pub type InternalRule = fn(u8, &[u8]) -> InternalFate;
 
-/// What stays of a frame.
+/// What compaction retains of a frame.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Left {
     All,
-    /// This batch, which covers the same offsets.
+    /// The frame is replaced by this batch, which covers the same offsets.
     Part(Bytes),
     Nothing,
 }
 
-/// A place in the old files: base offset of the segment, position of the frame.
+/// Identifies a source frame by its segment's base offset and its position in that segment.
 pub type FrameId = (i64, u64);
 
-/// The rules, and what they need to know of the whole log.
+/// The compaction rules, with the state that they collect while the log is scanned.
 pub struct Rules {
     pub keys: Keys,
-    /// The keys of all records below this offset are known. Later records stay.
+    /// The key map covers all records below this offset. Later records are retained.
     pub known_to: i64,
     now_ms: i64,
     delete_retention_ms: i64,
     internal: InternalRule,
     producers: HashMap<i64, LastBatch>,
-    /// Deletions and markers from this offset on stay.
+    /// Tombstones and transaction markers at or above this offset are retained.
     deletions_to: i64,
     /// First and last offset of each aborted transaction, by producer.
     aborted: HashMap<i64, Vec<(i64, i64)>>,
     /// The offset of each producer's last marker in the part that was not compacted before.
     ended: HashMap<i64, i64>,
-    /// The last known frame with a time.
+    /// The last scanned frame that carries a timestamp.
     last_time: Option<FrameId>,
-    /// The last known frame with a state.
+    /// The last scanned `SaysState` frame.
     last_state: Option<FrameId>,
-    /// The last known frame that takes offsets.
+    /// The last scanned frame that is not internal, and so occupies offsets.
     last_batch: Option<FrameId>,
-    /// Whether a whole batch has been noted.
+    /// Whether the keys of at least one whole batch are in the key map.
     has_keys: bool,
-    /// The latest delete horizon of the deletions that have stayed.
+    /// The latest delete horizon among the retained tombstones.
     last_horizon_ms: Cell<Option<i64>>,
 }
 
@@ -111,7 +111,7 @@ impl Rules {
         }
     }
 
-    /// The deletions that have stayed in the frames classified so far.
+    /// When the tombstones retained so far expire, if there are any.
     pub(super) fn deletions(&self) -> Deletions {
         let last_ms = self.last_horizon_ms.get();
         last_ms.map_or(Deletions::None, Deletions::ExpireAt)
@@ -127,7 +127,7 @@ impl Rules {
             .set(self.last_horizon_ms.get().max(Some(horizon_ms)));
     }
 
-    /// Takes the aborted transactions of the log, in the order of their markers.
+    /// Registers the log's aborted transactions, which must be in the order of their markers.
     pub fn learn_of_aborted(&mut self, aborted: &[AbortedTransaction]) {
         for transaction in aborted {
             let of_producer = self.aborted.entry(transaction.producer_id).or_default();
@@ -135,7 +135,7 @@ impl Rules {
         }
     }
 
-    /// Notes the keys of a frame. Returns `false` if there is no room for all of them.
+    /// Adds a frame's keys to the key map. Returns `false` if they do not all fit.
     pub fn note(
         &mut self,
         id: FrameId,
@@ -159,7 +159,7 @@ impl Rules {
                         if self.has_keys {
                             return Ok(false);
                         }
-                        // Without this, one large batch would end all compaction.
+                        // Grow the map, or one large batch would block compaction for ever.
                         self.keys.grow();
                     }
                 }
@@ -176,7 +176,7 @@ impl Rules {
         Ok(true)
     }
 
-    /// Decides on a frame.
+    /// Decides what to retain of a frame.
     pub fn classify(
         &self,
         id: FrameId,
@@ -233,7 +233,7 @@ impl Rules {
         })
     }
 
-    /// Whether the deletions or the marker in a batch may go.
+    /// Whether a batch's tombstones or transaction marker may be removed.
     fn may_expire(&self, header: &BatchHeader) -> bool {
         header.has_delete_horizon()
             && self.now_ms >= header.base_timestamp
@@ -321,7 +321,7 @@ impl Rules {
         let Some(transactions) = self.aborted.get(&header.producer_id) else {
             return false;
         };
-        // The transactions of one producer follow each other.
+        // A producer's transactions are ordered and do not overlap, so binary search works.
         let at = transactions.partition_point(|(_, last)| *last < header.base_offset);
         let next = transactions.get(at);
         next.is_some_and(|(first, _)| *first <= header.base_offset)

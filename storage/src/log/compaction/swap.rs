@@ -1,4 +1,4 @@
-//! What the owner of a log does for its compaction, and how much there is to compact.
+//! Swaps compacted segments into a log, and measures how much is left to compact.
 
 use std::io;
 use std::ops::Range;
@@ -17,28 +17,27 @@ use crate::segment::{NO_TIMESTAMP, Segment, read_whole};
 
 pub const CHECKPOINT_FILE: &str = "compaction-checkpoint";
 
-/// A new segment that is to take the place of old ones. Its files are removed if it is dropped
-/// before that.
+/// A compacted segment that will replace old ones. Dropping it before the swap removes its files.
 pub struct CleanedSegment {
     pub(super) segment: Arc<Segment>,
-    /// Once the new segment is in, these hold the last handles of files that are removed. To drop
-    /// them can take the disk a while.
+    /// The old segments. After the swap they hold the last handles of deleted files, so dropping
+    /// them may block on the disk.
     pub(super) replaced: Vec<Arc<Segment>>,
     pub(super) has_aborted: bool,
     pub(super) stage: Stage,
-    /// The failure of the last sync.
+    /// The error of the last directory sync, if it failed.
     pub(super) unsynced: Option<io::Error>,
     pub(super) files: Unfinished,
 }
 
-/// How far a new segment has come. Between two stages, the directory is synced.
+/// The progress of a segment swap. The directory is synced between stages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// All its files are written.
+    /// All files of the new segment are written.
     Written,
-    /// No file of the old segments can be taken for a part of the new one.
+    /// No file of the old segments can be mistaken for a part of the new one.
     Prepared,
-    /// Readers get the new segment.
+    /// The new segment has replaced the old ones and is visible to readers.
     In,
 }
 
@@ -48,7 +47,7 @@ pub enum Swap {
     /// Call [`CleanedSegment::sync`], and then [`Log::swap_in`] once more.
     Sync,
     Done,
-    /// The old segments are not all there any more. The compaction has to begin anew.
+    /// Some of the old segments no longer exist. The compaction must be restarted.
     Gone,
 }
 
@@ -64,12 +63,12 @@ impl CleanedSegment {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Dirt {
     pub clean_bytes: u64,
-    /// The bytes that a compaction could work on now.
+    /// The bytes that are not compacted yet and are eligible for compaction.
     pub dirty_bytes: u64,
 }
 
 impl Dirt {
-    /// The part of the compactable log that is not compacted (`min.cleanable.dirty.ratio`).
+    /// The dirty fraction of the compactable bytes (`min.cleanable.dirty.ratio`).
     pub fn ratio(&self) -> f64 {
         let all = self.clean_bytes + self.dirty_bytes;
         match all {
@@ -85,7 +84,8 @@ impl LogReader {
         self.shared.compacted_to.load(Ordering::Acquire)
     }
 
-    /// How much there is to compact below `offset_limit`, if records must be `lag_ms_min` old.
+    /// The clean and dirty bytes below `offset_limit`. Records must be `lag_ms_min` old to be
+    /// dirty.
     pub fn dirt(&self, offset_limit: i64, lag_ms_min: i64, now_ms: i64) -> Dirt {
         let compacted_to = self.compacted_to();
         let mut dirt = Dirt::default();
@@ -98,8 +98,8 @@ impl LogReader {
         dirt
     }
 
-    /// The earliest time with which a segment begins that could be compacted and is not. Reads a
-    /// segment's file the first time that it is asked.
+    /// The earliest first timestamp among the compactable segments that are not compacted yet.
+    /// Reads a segment's file the first time that its timestamp is needed.
     pub fn dirty_since(&self, offset_limit: i64) -> Result<Option<i64>, StorageError> {
         let compacted_to = self.compacted_to();
         let mut earliest = None;
@@ -124,8 +124,7 @@ impl LogReader {
         Ok(earliest)
     }
 
-    /// The first segments of the log, as far as they are sealed, below `offset_limit` and old
-    /// enough.
+    /// The leading segments that are sealed, below `offset_limit` and old enough to compact.
     pub(super) fn compactable(
         &self,
         offset_limit: i64,
@@ -152,13 +151,13 @@ impl Log {
         self.shared.compacted_to.load(Ordering::Acquire)
     }
 
-    /// Takes the next step to put a new segment in the place of the old ones. Nothing here waits
-    /// for the disk.
+    /// Performs the next stage of replacing the old segments with `cleaned`. Does not wait for the
+    /// disk.
     ///
     /// After a crash, the log has either the old segments or the new one.
     pub fn swap_in(&mut self, cleaned: &mut CleanedSegment) -> Result<Swap, StorageError> {
         if !Arc::ptr_eq(&self.compactions.0, &cleaned.files.files.is_open) {
-            // The log has been replaced by an empty one since.
+            // The log has been replaced by an empty one since the compaction began.
             return Ok(Swap::Gone);
         }
         let swapped = match cleaned.stage {
@@ -172,7 +171,7 @@ impl Log {
         swapped
     }
 
-    /// Makes sure that nothing of the old segments will be taken for a part of the new one.
+    /// Replaces or removes the old index files that could be mistaken for the new segment's.
     fn prepare_swap(&self, cleaned: &mut CleanedSegment) -> Result<Swap, StorageError> {
         if self.failed {
             return Err(StorageError::Failed);
@@ -184,15 +183,15 @@ impl Log {
         if place_of(&cleaned.replaced, &self.shared.segments.load()).is_none() {
             return Ok(Swap::Gone);
         }
-        // The new list of aborted transactions fits the old log, too: what it lacks has neither
-        // records nor a marker any more. The old list does not fit the new log, since clients wait
-        // for the marker of each transaction in it.
+        // Install the new aborted transaction index first. It is valid for the old log too, since
+        // the transactions that it omits have no records or marker left. The old index is not valid
+        // for the new log, since clients wait for the marker of each transaction in it.
         match cleaned.has_aborted {
             true => self.take_over(new, "txnindex")?,
             false => self.remove_if_there(&new.path("txnindex"))?,
         }
         first.share_aborted(new.aborted());
-        // The old entry index could fit the new file by chance.
+        // Remove the old entry index, which could match the new log file by chance.
         self.remove_if_there(&new.path("ridx"))?;
         cleaned.stage = Stage::Prepared;
         Ok(Swap::Sync)
@@ -210,7 +209,8 @@ impl Log {
             return Ok(Swap::Gone);
         };
         for old in &cleaned.replaced {
-            // They may have been unloaded since, and their file is about to go.
+            // Reload the aborted transactions if they were unloaded: their file is about to be
+            // removed.
             old.aborted_entries()
                 .map_err(|error| StorageError::io("read", &old.path("txnindex"), error))?;
         }
@@ -223,8 +223,8 @@ impl Log {
         Ok(Swap::Sync)
     }
 
-    /// The new segment counts. Opening the log makes lost indexes again, and removes old segments
-    /// that remain.
+    /// Completes a durable swap: renames the new indexes and removes the old segments. If that
+    /// fails, opening the log rebuilds lost indexes and removes leftover segments.
     fn finish_swap(&mut self, cleaned: &mut CleanedSegment) -> Result<Swap, StorageError> {
         if let Some(error) = cleaned.unsynced.take() {
             self.failed = true;
@@ -236,7 +236,7 @@ impl Log {
             true => ["index", "timeindex", "ridx"]
                 .iter()
                 .try_for_each(|suffix| self.take_over(new, suffix)),
-            // Retention has removed the segment, or it takes appends again.
+            // Retention has removed the segment, or it has become the active one again.
             false => Ok(()),
         };
         new.unpin();
@@ -252,7 +252,7 @@ impl Log {
         Ok(Swap::Done)
     }
 
-    /// Gives a file of a new segment its name.
+    /// Renames one of a new segment's files from its temporary to its final name.
     fn take_over(&self, new: &Segment, suffix: &str) -> Result<(), StorageError> {
         let path = new.path(suffix);
         self.disk
@@ -260,8 +260,8 @@ impl Log {
             .map_err(|error| StorageError::io("replace", &path, error))
     }
 
-    /// Notes that the log is compacted up to an offset. If that is lost, the next compaction reads
-    /// more than it needs.
+    /// Records the offset up to which the log is compacted. The file is not synced: if it is lost,
+    /// the next compaction merely reads more than it needs.
     pub fn note_compaction(&mut self, compacted_to: i64) -> Result<(), StorageError> {
         self.note_compacted(compacted_to);
         let text = with_checksum(format!("0\n{compacted_to}\n"));
@@ -269,7 +269,7 @@ impl Log {
     }
 
     pub(in super::super) fn note_compacted(&self, compacted_to: i64) {
-        // Only sealed segments are compacted. Anything else is a note about another log.
+        // Only sealed segments are compacted, so ignore a higher offset: it is from another log.
         let known = match compacted_to <= self.active.base_offset() {
             true => compacted_to.max(self.start.offset),
             false => self.start.offset,
@@ -278,7 +278,7 @@ impl Log {
     }
 }
 
-/// Where `wanted` lies in `segments`; `None` if any of it is gone.
+/// The range of `wanted` within `segments`; `None` if any of those segments is gone.
 fn place_of(wanted: &[Arc<Segment>], segments: &[Arc<Segment>]) -> Option<Range<usize>> {
     let wanted_first = wanted.first()?;
     let first = segments

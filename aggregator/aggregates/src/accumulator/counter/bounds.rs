@@ -1,7 +1,7 @@
 //! The highest finite `le` that a Prometheus histogram has had since its last reset.
 //!
-//! A window may have no sample of that series. Its observations would then pass for being at a
-//! lower bound, so the pieces before the window are asked.
+//! A window may have no sample of that bucket's series. The bucket's observations would then be
+//! attributed to a lower bound, so the pieces (such as panes) before the window are searched too.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,13 +11,13 @@ use streamgauge_common::value::Value;
 use super::series::Reading;
 use crate::accumulator::histogram::Sample;
 
-/// Goes back in time from a window, to the last reset of a `+Inf` series.
+/// A backward search for the highest finite `le`, from a window to the `+Inf` series' last reset.
 #[derive(Debug, Clone)]
 pub(super) struct LastBound {
     pub le: Option<f64>,
     /// The earliest reading of the `+Inf` series so far. `None` after the reset was found.
     earliest: Option<Reading>,
-    /// The event times of the samples that count.
+    /// Only samples with an event time in this range are considered.
     times: std::ops::Range<i64>,
 }
 
@@ -36,8 +36,8 @@ impl LastBound {
         self.earliest.is_none()
     }
 
-    /// Takes the next earlier piece. `own` are its readings of the `+Inf` series `name`, the latest
-    /// first.
+    /// Continues the search with the next earlier piece. `own` yields that piece's readings of the
+    /// `+Inf` series `name`, the latest first.
     pub fn look<'p, S>(
         &mut self,
         name: &[u8],
@@ -66,7 +66,8 @@ pub(super) fn is_infinite(name: &[u8]) -> bool {
     name.ends_with(&f64::INFINITY.to_le_bytes())
 }
 
-/// The time of the last scrape before a reset. `earlier` precede `last`, the latest first.
+/// The time of the last scrape before the latest reset, if there is a reset. `earlier` yields the
+/// readings before `last`, the latest first.
 pub(super) fn before_reset<'p>(
     last: &Reading,
     earlier: impl Iterator<Item = &'p Reading>,
@@ -81,7 +82,7 @@ pub(super) fn before_reset<'p>(
     None
 }
 
-/// The other series of the histogram whose `+Inf` series is `name`, each with its name and bound.
+/// The name, `le` and state of each finite bucket of the histogram whose `+Inf` series is `name`.
 pub(super) fn finite_buckets<'p, S>(
     name: &'p [u8],
     piece: &'p BTreeMap<Box<[u8]>, S>,
@@ -95,7 +96,7 @@ pub(super) fn finite_buckets<'p, S>(
     })
 }
 
-/// The sender's time of a sample.
+/// The timestamp that the sender gave a sample, or else its event time.
 pub(super) fn scraped(reading: &Reading) -> i64 {
     let time = match &reading.value {
         Value::Bytes(bytes) => Sample::time_of(bytes),

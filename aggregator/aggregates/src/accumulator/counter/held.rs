@@ -1,8 +1,8 @@
-//! `time_weighted_avg(x)` and `locf(x)`: a reading holds until the next one of its group.
+//! `time_weighted_avg(x)` and `locf(x)`: a reading is carried forward until its group's next one.
 //!
-//! They keep their readings as a counter with one series does, and [`super::LastReadings`] finds
-//! the one that holds at a window's start. No reading holds for longer than the horizon, so a
-//! result does not depend on when its group is forgotten.
+//! Both store their readings as a counter with one series, and [`super::LastReadings`] finds the
+//! reading in effect at a window's start. A reading expires after `horizon_ms`, so a result does
+//! not depend on when its group's state is dropped.
 
 use streamgauge_common::value::Value;
 
@@ -11,13 +11,13 @@ use super::{Counter, Times};
 use crate::accumulator::AggregateFunction;
 use crate::window::Window;
 
-/// The window that is being reported, and the last reading before it.
+/// The window that is being emitted, and the last reading before it (`origin`).
 #[derive(Debug, Clone)]
 pub(super) struct Held {
     window: Window,
     horizon_ms: i64,
     origin: Option<Reading>,
-    /// True once no earlier piece can have the origin.
+    /// True once the search for `origin` is over, because no earlier piece can contain it.
     pub is_final: bool,
 }
 
@@ -31,7 +31,7 @@ impl Held {
         }
     }
 
-    /// Takes the next earlier piece: the times of its records, and its last reading.
+    /// Looks for `origin` in the next earlier piece, given its time range and its last reading.
     pub fn look(&mut self, times: Option<Times>, last: Option<&Reading>) {
         if self.is_final {
             return;
@@ -39,7 +39,7 @@ impl Held {
         let from = self.window.start().saturating_sub(self.horizon_ms);
         let holds = |it: &&Reading| (from + 1..self.window.start()).contains(&time_of(it));
         self.origin = last.filter(holds).cloned();
-        // A piece without times has had too many readings.
+        // `times` is `None` if the piece exceeded the limit on readings, which ends the search.
         self.is_final = last.is_some() || times.is_none_or(|it| it.last <= from);
     }
 }
@@ -49,7 +49,7 @@ fn time_of(reading: &Reading) -> i64 {
 }
 
 impl Counter {
-    /// The result of a function whose readings hold.
+    /// The result of `locf` or `time_weighted_avg`.
     pub(super) fn held_result(&self) -> Value<'static> {
         let held = self.held.as_deref();
         let own = self.series.values().flat_map(|it| &it.readings);
@@ -66,7 +66,7 @@ impl Counter {
     }
 }
 
-/// Without a window, the time is that from the first reading to the last.
+/// The time-weighted average over the window, or without one, from the first reading to the last.
 fn average<'r>(readings: impl Iterator<Item = &'r Reading>, held: Option<&Held>) -> Option<f64> {
     let (mut readings, mut area, mut total_ms) = (readings.peekable(), 0.0, 0_i64);
     while let Some(reading) = readings.next() {

@@ -1,8 +1,9 @@
 //! `histogram_increase`: a counter whose readings are histograms.
 //!
-//! A series is named by its point's fields and its start. So a restarted sender begins a new one,
-//! and processes that differ in nothing else stay apart. Each `le` series of a Prometheus histogram
-//! is a series too, because its records arrive on their own. They are put together for a result.
+//! A series is identified by its point's fields and its start time. So a restarted sender begins a
+//! new series, and processes that differ only in their start stay separate. Each `le` series of a
+//! Prometheus histogram is a series too, because its records arrive separately. The buckets are
+//! reassembled when the result is computed.
 //!
 //! ```text
 //! name of a series   the call's names | series of the point | start i64 LE | kind u8 | le f64 LE
@@ -34,7 +35,7 @@ struct Scrape {
     up_to: Vec<(f64, f64)>,
     /// The histogram's highest bound between two resets, even if this scrape lacks it.
     last_bound: Option<f64>,
-    /// True for the zeros at the histogram's start.
+    /// True for the synthetic all-zero scrape at the histogram's start.
     is_start: bool,
 }
 
@@ -52,7 +53,7 @@ impl Counter {
         let start = point.start_ms.unwrap_or(NO_START);
         let (kind, le) = ([point.kind as u8], point.le.to_le_bytes());
         let name = [names, &point.series, &start.to_le_bytes(), &kind, &le].concat();
-        // In OpenTelemetry, a point that starts at its own time has an unknown start.
+        // In OpenTelemetry, a start time equal to the point's timestamp means an unknown start.
         let time = Sample::time_of(point.sample).unwrap_or(i64::MAX);
         let is_known = start < time.min(position.event_time);
         let reading = Reading {
@@ -64,7 +65,8 @@ impl Counter {
         self.insert(&name, reading);
     }
 
-    /// The sum of all steps and deltas. `Err` has the reason why there is none, and the remedy.
+    /// Sums the increases between readings, and the delta histograms. `Err` has a reason and a
+    /// hint.
     pub fn histogram(&self) -> Result<Total, &'static str> {
         let deltas = self.deltas.as_ref().filter(|_| !self.has_overflowed);
         let mut total = deltas.ok_or(TOO_MANY)?.total()?;
@@ -102,7 +104,7 @@ impl Counter {
             } else if last.readings.len() > 2 {
                 return Err(LACKS_INFINITY);
             } else {
-                // A late `+Inf` takes its observations into a later step.
+                // The `+Inf` sample may only be late. A later step then counts these observations.
                 lacks_infinity |= samples.len() > 1;
             }
         }
@@ -113,8 +115,8 @@ impl Counter {
     }
 }
 
-/// Gives the scrapes between two resets the highest of their bounds. `known` is that of the scrapes
-/// before the first.
+/// Sets each scrape's `last_bound` to the highest one among the scrapes between the same two
+/// resets. `known` is the highest bound from before the first scrape.
 fn share_last_bounds(scrapes: &mut [Scrape], mut known: Option<f64>) {
     for run in scrapes.chunk_by_mut(|one, next| one.all.count() <= next.all.count()) {
         let bounds = run.iter().filter_map(|it| it.last_bound);
@@ -127,8 +129,8 @@ fn share_last_bounds(scrapes: &mut [Scrape], mut known: Option<f64>) {
 type Timed = (i64, Option<Histogram>);
 
 impl Series {
-    /// The origin and the readings, in the order of the sender's times. For `since`, see
-    /// [`Series::zero`].
+    /// The samples of the origin and the readings, sorted by the sender's timestamps. For `since`,
+    /// see [`Series::zero`].
     fn samples(&self, since: i64) -> Vec<Timed> {
         let timed = |reading: &Reading| {
             let sample = match &reading.value {
@@ -146,7 +148,7 @@ impl Series {
         let count = |it: &Timed| it.1.as_ref().map_or(0.0, Histogram::count);
         samples
             .sort_by(|one, other| (one.0.cmp(&other.0)).then(count(one).total_cmp(&count(other))));
-        // A repeated sample is no step.
+        // Drop duplicate samples, which must not count as a step.
         samples.dedup();
         origin.into_iter().chain(samples).collect()
     }
@@ -162,7 +164,7 @@ fn add_steps(samples: &[Timed], total: &mut Total) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// A scrape for each time at which the `+Inf` bucket has a sample.
+/// Builds a [`Scrape`] for each time at which the `+Inf` bucket has a sample.
 fn scrapes(mut infinite: Vec<Timed>, others: &[(f64, Vec<Timed>)]) -> Vec<Scrape> {
     infinite.dedup_by_key(|it| it.0);
     let scrape = |(time, all): Timed| {
@@ -182,8 +184,8 @@ fn scrapes(mut infinite: Vec<Timed>, others: &[(f64, Vec<Timed>)]) -> Vec<Scrape
     infinite.into_iter().map(scrape).collect()
 }
 
-/// Leaves out the scrapes with fewer buckets than their neighbours, so that a step spans them. If
-/// steps lead from window to window, the first and the last stay: the next step begins there.
+/// Drops the scrapes with fewer buckets than their neighbours, so that one step spans them.
+/// `keeps_ends` keeps the first and the last scrape, where steps across windows begin and end.
 fn without_incomplete(scrapes: &[Scrape], keeps_ends: bool) -> Vec<&Scrape> {
     let is_kept = |(at, scrape): &(usize, &Scrape)| {
         let before = at.checked_sub(1).and_then(|at| scrapes.get(at));
@@ -200,8 +202,8 @@ fn add_scrapes(scrapes: &[&Scrape], total: &mut Total) -> Result<(), &'static st
 }
 
 impl Scrape {
-    /// A step has the bounds of which both scrapes have samples. If any bucket falls, all of them
-    /// have been reset.
+    /// The observations since `earlier`, with the bounds that both scrapes have. A decrease in any
+    /// bucket counts as a reset of all buckets.
     fn since(&self, earlier: &Scrape) -> Histogram {
         let grown = self.up_to.iter().filter_map(|(le, count)| {
             let at = earlier.up_to.binary_search_by(|it| it.0.total_cmp(le));
@@ -215,7 +217,7 @@ impl Scrape {
             (up_to, count) = (self.up_to.clone(), self.all.count());
         }
         if (up_to.last()).is_some_and(|it| Some(it.0) < self.last_bound && it.1 < count) {
-            // The observations of the missing buckets would pass for being at the last bound.
+            // Drop the bounds, or the missing buckets' observations would count as the last bound.
             up_to.clear();
         }
         Histogram {

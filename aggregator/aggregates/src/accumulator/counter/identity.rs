@@ -8,17 +8,18 @@ use super::Counter;
 use super::last::FIRST_SCRAPES_MS;
 use super::series::{Growth, Reading, Series};
 
-/// A job may begin to read in the middle of a scrape, so the scrapes this soon after a group's
-/// first record do not show that a series was absent.
+/// A job may start reading in the middle of a scrape. So a scrape within this time of a group's
+/// first record does not prove that a series was absent.
 const PARTIAL_SCRAPE_MS: i64 = 10_000;
-/// A series that appears with more than this since the previous scrape is taken for an old one,
-/// whose earlier readings the job has not read.
+/// A series whose first value implies a higher rate since the previous scrape is treated as an old
+/// series whose earlier readings the job has not read.
 const NEW_PER_SECOND_MAX: f64 = 1_000.0;
 
 impl Series {
-    /// Follows one replica up to its last reading, and then the one that reports next. The clocks
-    /// of replicas differ, so their interleaved readings would seem to fall. The last reading
-    /// stays if it can, because the step into the next window begins there.
+    /// The series without interleaved replicas: it follows one replica up to its last reading, then
+    /// the one that reports next. Replicas' clocks differ, so interleaved readings would look like
+    /// resets. The last reading is kept if possible, because the step into the next window begins
+    /// there.
     pub(super) fn of_one_replica_at_a_time(&self) -> Cow<'_, Series> {
         if !self.has_replicas {
             return Cow::Borrowed(self);
@@ -51,8 +52,8 @@ impl Series {
 }
 
 impl Reading {
-    /// True if another replica's reading has a later time, but was taken before this one. A fall
-    /// by half or more is a reset.
+    /// True if `next`, from another replica, has a later timestamp but a lower count, so it was
+    /// really taken first. A decrease by half or more is a reset instead.
     fn is_ahead_of(&self, next: &Reading) -> bool {
         self.provenance.replica != next.provenance.replica
             && self.cmp_starts(next).is_eq()
@@ -61,8 +62,8 @@ impl Reading {
     }
 }
 
-/// Joins each series to one that had ended when it began, as after the change of a label. Their
-/// rates must not add up. A series has ended if its next reading is overdue.
+/// Joins each series to one that had ended when it began, as after a label change, so that their
+/// rates are not summed. A series has ended if its next reading is overdue.
 pub(super) fn join_successive(mut all: Vec<Growth>) -> impl Iterator<Item = Growth> {
     all.sort_by_key(|it| (it.end.saturating_sub(it.elapsed_ms), it.end));
     let mut by_end = BTreeMap::<(i64, usize), Growth>::new();
@@ -80,11 +81,11 @@ pub(super) fn join_successive(mut all: Vec<Growth>) -> impl Iterator<Item = Grow
     by_end.into_values()
 }
 
-/// The scrapes in which a series without a predecessor appears. All samples of a scrape have one
-/// time.
+/// The scrapes in which a series appears with no earlier reading. All samples of a scrape have the
+/// same timestamp.
 pub(super) struct Appearances {
     since: i64,
-    /// By the scrape's time, and the family: the time of the family's scrape before it.
+    /// The time of a family's previous scrape, keyed by scrape time and then by family.
     previous: BTreeMap<i64, BTreeMap<u32, i64>>,
 }
 
@@ -112,7 +113,7 @@ impl Appearances {
         Appearances { since, previous }
     }
 
-    /// True if an earlier scrape of the series' family lacked it, so that it was zero then.
+    /// True if the series was missing from an earlier scrape of its family, and so was zero then.
     pub fn was_absent(&self, series: &Series) -> bool {
         let Some(first) = series.baseline(self.since) else {
             return false;
@@ -126,8 +127,9 @@ impl Appearances {
         })
     }
 
-    /// True if the series appears beside older ones, with a count that no step has. Histograms are
-    /// reported often, so one that appears after the first scrapes is new too, or has a new label.
+    /// True if a new series starts above zero and no step counts that first value. A series is new
+    /// if it appears beside older ones. Histograms are reported often, so one that appears after
+    /// the first scrapes is new too, or has a new label.
     pub fn is_missed(&self, series: &Series, is_histogram: bool) -> bool {
         let first = series.baseline(self.since).filter(|it| it.count() > 0.0);
         let older = first.and_then(|it| self.previous.get(&it.position.event_time));

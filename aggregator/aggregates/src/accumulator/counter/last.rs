@@ -1,11 +1,11 @@
 //! The step from a series' last reading before a window to its first one in it.
 //!
 //! A group keeps its records in *pieces*: panes, parts of sessions, or single rows. Before a window
-//! is reported, each of its series looks for its predecessor in the earlier pieces, and then in the
+//! is emitted, each series' previous reading is searched for in the earlier pieces, and then in the
 //! [`LastReadings`] of the pieces that the group has dropped.
 //!
 //! A step counts only if it spans no more than the [horizon](horizon_ms). That is decided by event
-//! times, so a result does not depend on when a series is forgotten.
+//! times, so a result does not depend on when a series' state is dropped.
 //!
 //! ```text
 //! count, each: 0, or 1 | first signed | last signed
@@ -26,16 +26,17 @@ use crate::accumulator::Accumulator;
 use crate::window::{Window, WindowAssigner};
 
 const HOUR_MS: i64 = 3_600_000;
-/// Long enough for daily readings.
+/// The shortest horizon, which is long enough for daily readings.
 const HORIZON_MS_MIN: i64 = 48 * HOUR_MS;
-/// Covers the first scrapes of a group, which do not show that a series was absent.
+/// The period after a group's first record whose scrapes may not prove that a series was absent.
 pub(super) const FIRST_SCRAPES_MS: i64 = 130_000;
 
-/// The memory of a series in a B-tree that is two thirds full, beside its name.
+/// The memory of a series, excluding its name, in a B-tree that is two thirds full.
 const SERIES_BYTES: usize = size_of::<(Box<[u8]>, (Reading, Steps))>() * 3 / 2 + 16;
 
-/// The longest step into a window. `None` if no step can be counted: the readings in the gaps
-/// between windows do not reach merge, and a join repeats a reading in overlapping windows.
+/// The longest time from a series' previous reading to its first one in a window for which the
+/// increase still counts. `None` if it never counts: readings in the gaps between windows do not
+/// reach merge, and a join repeats a reading in overlapping windows.
 pub fn horizon_ms(windows: &WindowAssigner) -> Option<i64> {
     let has_gaps =
         (windows.next_ending_after(0)).is_some_and(|it| windows.pane_at(it.start() - 1).is_none());
@@ -43,8 +44,8 @@ pub fn horizon_ms(windows: &WindowAssigner) -> Option<i64> {
     has_steps.then(|| windows.reach_ms().saturating_mul(2).max(HORIZON_MS_MIN))
 }
 
-/// How long before a window of this length the last readings are expected. The least is a little
-/// more than the distance of hourly readings.
+/// How far before a window of length `reach_ms` to look for the previous readings. The minimum is a
+/// little over an hour, to cover hourly readings.
 pub fn look_back_ms(reach_ms: i64) -> i64 {
     reach_ms
         .saturating_mul(2)
@@ -58,7 +59,7 @@ pub struct LastReadings(Vec<Last>);
 
 #[derive(Debug, Default)]
 struct Last {
-    /// The records from the first time to the last are no further apart than the horizon.
+    /// The latest time range in which consecutive records are at most the horizon apart.
     times: Option<Times>,
     series: BTreeMap<Box<[u8]>, (Reading, Steps)>,
     bytes: usize,
@@ -69,7 +70,7 @@ impl LastReadings {
         self.0.is_empty()
     }
 
-    /// Takes a piece that the group drops, or a late row of such a piece.
+    /// Saves the last readings of a piece that the group drops, or of a late row of such a piece.
     #[inline]
     pub fn keep(&mut self, piece: &[Accumulator], windows: &WindowAssigner) {
         let Some(horizon_ms) = horizon_for(piece, windows) else {
@@ -81,9 +82,10 @@ impl LastReadings {
         }
     }
 
-    /// Gives the series of a window their predecessors. `earlier` are the pieces before the window
-    /// that the group still has, the latest first. From `complete_from` on, no record of the source
-    /// is missing, so a series that has started since then and has no predecessor is new.
+    /// Links each series of a window to its last reading before the window. `earlier` yields the
+    /// group's remaining pieces before the window, the latest first. From `complete_from` on, no
+    /// source record is missing, so a series that started since then and has no earlier reading is
+    /// new.
     #[inline]
     pub fn link<P: AsRef<[Accumulator]>>(
         &self,
@@ -92,7 +94,7 @@ impl LastReadings {
         windows: &WindowAssigner,
         complete_from: Option<i64>,
     ) {
-        // A reading also holds in a window without records.
+        // `locf` and `time_weighted_avg` carry a reading into windows without records too.
         let holds = || counters(total).any(|it| it.function.holds_readings());
         let horizon =
             horizon_for(total, windows).or_else(|| holds().then(|| horizon_ms(windows))?);
@@ -109,7 +111,7 @@ impl LastReadings {
         let mut searches = Vec::from_iter(searches);
         for piece in earlier {
             for (search, counter) in searches.iter_mut().zip(counters(piece.as_ref())) {
-                // Nothing is known of the readings in a piece that had too many.
+                // A piece that overflowed has dropped its readings, so treat its times as unknown.
                 let times = counter.times.filter(|_| !counter.has_overflowed);
                 search.look(times, &counter.series, |series| series.readings.last());
                 for (name, bound) in search.last_bounds.iter_mut() {
@@ -132,8 +134,8 @@ impl LastReadings {
         searches.into_iter().for_each(|it| it.finish(complete_from));
     }
 
-    /// The watermark from which no new window can need these readings. It is at the end of an
-    /// hour, so that an active group seldom gets another one.
+    /// The watermark from which no new window can need these readings. It is rounded up to the
+    /// hour, so that it seldom changes for an active group.
     #[inline]
     pub fn expiry(&self, windows: &WindowAssigner) -> Option<i64> {
         let times = self.0.iter().filter_map(|last| last.times);
@@ -149,7 +151,7 @@ impl LastReadings {
         bytes.sum()
     }
 
-    /// Writes nothing if there are none. So they must be the last part of a state.
+    /// Encodes the readings. Writes nothing if there are none, so they must come last in a state.
     pub fn encode(&self, out: &mut Vec<u8>) {
         if self.is_empty() {
             return;
@@ -181,8 +183,8 @@ impl LastReadings {
     }
 }
 
-/// The places of the pieces whose steps may change when `row` is added or removed. `later` are the
-/// pieces from that of the row on, in the order of time.
+/// Returns the keys of the pieces whose counter results may change when `row` is added or removed.
+/// `later` yields the row's own piece and the following ones, in time order.
 pub fn successors<T, P: AsRef<[Accumulator]>>(
     row: &[Accumulator],
     later: impl Iterator<Item = (T, P)>,
@@ -190,8 +192,8 @@ pub fn successors<T, P: AsRef<[Accumulator]>>(
     successors_of(row, later, true)
 }
 
-/// Like [`successors`]. Without `may_be_first`, the group is known to have records just before the
-/// row, so the row changes nothing for series that start later.
+/// Like [`successors`]. If `may_be_first` is false, the group is known to have records just before
+/// the row, so the row does not affect series that start later.
 pub fn successors_of<T, P: AsRef<[Accumulator]>>(
     row: &[Accumulator],
     later: impl Iterator<Item = (T, P)>,
@@ -215,7 +217,7 @@ pub fn successors_of<T, P: AsRef<[Accumulator]>>(
                 next <= series.readings.last()
             });
             follows |= count > 0 && own.function.holds_readings();
-            // The row may also show that the group was known when a series started.
+            // The row may also prove that the group had records when a later series started.
             follows |= series.len() < count || later.latest_start >= times.first;
             let has_starts = own.latest_start.max(later.latest_start) != NO_START;
             is_over &= series.is_empty() && !(may_be_first && has_starts);
@@ -241,7 +243,7 @@ fn counters(accumulators: &[Accumulator]) -> impl Iterator<Item = &Counter> {
     })
 }
 
-/// `None` unless there are counters whose steps lead into windows.
+/// The [`horizon_ms`], or `None` if no counter uses readings from before its window.
 #[inline]
 fn horizon_for(accumulators: &[Accumulator], windows: &WindowAssigner) -> Option<i64> {
     counters(accumulators).next()?.times?;
@@ -295,13 +297,13 @@ impl Last {
         for (name, time) in resets {
             self.forget_buckets(name, time);
         }
-        // A pass over all series for each piece would cost too much if the panes are short.
+        // Expire series once per hour of event time: a pass per piece is too slow for short panes.
         if times.last.div_euclid(HOUR_MS) > known.last.div_euclid(HOUR_MS) {
             self.forget_series_before(times.last.saturating_sub(horizon_ms));
         }
     }
 
-    /// Forgets all that is known of the records up to `time`.
+    /// Drops the saved readings and the time range up to and including `time`.
     fn forget_until(&mut self, time: i64) {
         match self.times.as_mut().filter(|known| known.last > time) {
             Some(known) => {
@@ -322,8 +324,8 @@ impl Last {
         });
     }
 
-    /// A restarted sender may have other bounds. So this forgets the `le` series beside the `+Inf`
-    /// series `name` that have no sample after `time`.
+    /// Drops the finite buckets of the `+Inf` series `name` that have no sample after `time`,
+    /// because a restarted sender may use other bounds.
     fn forget_buckets(&mut self, name: &[u8], time: i64) {
         let ended = finite_buckets(name, &self.series).filter(|it| scraped(&it.2.0) <= time);
         for name in Vec::from_iter(ended.map(|it| it.0.to_vec())) {
@@ -354,13 +356,13 @@ impl Last {
     }
 }
 
-/// Goes back in time from a window, to find the predecessors of one counter's series.
+/// A backward search from a window for the previous reading of each series of one counter.
 struct Search<'c> {
-    /// The series that have none yet.
+    /// The series whose previous reading has not been found yet.
     open: Vec<(&'c [u8], &'c mut Series)>,
     last_bounds: &'c mut BTreeMap<Box<[u8]>, LastBound>,
     held: Option<&'c mut Held>,
-    /// The first time of the window's records, and that of the pieces seen so far.
+    /// `first` is the window's first event time, and `since` the earliest one searched so far.
     first: i64,
     since: &'c mut i64,
     horizon_ms: i64,
@@ -439,7 +441,8 @@ impl<'c> Search<'c> {
 }
 
 impl Series {
-    /// Makes a reading the origin, unless its step is too long. Returns true if it has.
+    /// Sets `origin` as the previous reading if it is within the horizon. Returns true if it was
+    /// set.
     fn follow(&mut self, origin: Option<Reading>, horizon_ms: i64) -> bool {
         let first = self.readings.first();
         self.origin = origin.filter(|origin| {

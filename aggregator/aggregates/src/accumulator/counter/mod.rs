@@ -5,8 +5,9 @@
 //! [`READINGS_MAX`], they are dropped and the result is NULL. NaN and the infinities are skipped.
 //! [`LastReadings`] adds the step into a window.
 //!
-//! The second value of a record names its series; see [`series_value`]. With the legacy planner it
-//! is NULL. A group then has one series, no step leads into a window, and a single reading gives 0.
+//! The second value of a record identifies its series; see [`series_value`]. With the legacy
+//! planner it is NULL. A group then has one series, readings before a window are ignored, and a
+//! single reading gives 0.
 //!
 //! ```text
 //! legacy    1 too many readings | 0, count, each: position | kept value (see kept.rs)
@@ -15,7 +16,8 @@
 //! reading   position | provenance (see provenance.rs) | kept value | start signed
 //! ```
 //!
-//! With `histogram_increase` (see histograms.rs), the deltas follow unless there are too many.
+//! For `histogram_increase` (see histograms.rs), the delta histograms follow, unless the counter
+//! has overflowed.
 
 mod bounds;
 mod held;
@@ -44,7 +46,7 @@ pub use last::{LastReadings, horizon_ms, look_back_ms, successors, successors_of
 use series::{NO_START, Reading, Series};
 pub(super) use sliding::SlidingCounter;
 
-/// The most readings of one group in one window.
+/// The maximum number of readings of one group in one window.
 const READINGS_MAX: Knob<usize> = Knob {
     production: 1_000_000,
     test: 1_000,
@@ -57,7 +59,7 @@ const HAS_TIMES: u8 = 2;
 pub struct Counter {
     function: AggregateFunction,
     series: BTreeMap<Box<[u8]>, Box<Series>>,
-    /// Of all records, with a reading or not. `None` with the legacy planner.
+    /// The time range of all records, even those without a reading. `None` with the legacy planner.
     times: Option<Times>,
     latest_start: i64,
     readings: usize,
@@ -65,14 +67,14 @@ pub struct Counter {
     has_overflowed: bool,
     /// The delta histograms of `histogram_increase`. `None` for other functions.
     deltas: Option<Box<Histograms>>,
-    /// The size of the readings that are histograms.
+    /// The total bytes of the readings that are histograms.
     sample_bytes: usize,
-    /// If steps lead into this window and out of it: how far back the group's records were
-    /// searched. It is set for each report.
+    /// How far back in event time the search for previous readings went. It is set each time the
+    /// window is emitted, and is `None` if steps do not cross window bounds.
     linked_since: Option<i64>,
-    /// By the name of each `+Inf` series. They are set for each report.
+    /// Each histogram's highest finite `le`, keyed by its `+Inf` series. Set for each emit.
     last_bounds: BTreeMap<Box<[u8]>, LastBound>,
-    /// For `time_weighted_avg` and `locf`: their state, which is set for each report.
+    /// For `time_weighted_avg` and `locf`: the window and the reading before it. Set for each emit.
     held: Option<Box<Held>>,
 }
 
@@ -83,8 +85,9 @@ struct Times {
     last: i64,
 }
 
-/// The second value of a record: the time at which its counter started at zero, if that is known,
-/// its replica, and the values that name its series. Any other value stands for an unnamed series.
+/// Encodes a counter call's second argument: the time at which the counter started at zero, if
+/// known, its replica, and the values that identify its series. Any other argument means an unnamed
+/// series.
 pub fn series_value(
     start_ms: Option<i64>,
     replica: Option<&Value<'_>>,
@@ -106,7 +109,7 @@ pub fn series_value(
     bytes
 }
 
-/// The order of an object's members does not make another series.
+/// An object's JSON with sorted keys, so that key order does not affect a series' identity.
 fn sorted_object(value: &Value<'_>) -> Option<String> {
     let Value::Object(text) = value else {
         return None;
@@ -142,7 +145,7 @@ impl Counter {
         self.add_by(value, &Value::Null, position);
     }
 
-    /// For `series`, see [`series_value`].
+    /// Adds a record to the series that `series`, a [`series_value`], identifies.
     pub(super) fn add_by(&mut self, value: &Value<'_>, series: &Value<'_>, position: Position) {
         let time = position.event_time;
         self.extend_times((!series.is_null()).then_some(Times {
@@ -226,7 +229,8 @@ impl Counter {
         self.has_overflowed
     }
 
-    /// True if a series falls too often or too little for restarts, as several mixed ones do.
+    /// True if a series decreases too often or too slightly for restarts, which suggests that it is
+    /// a mix of several series.
     pub fn mixes_series(&self) -> bool {
         self.times.is_some()
             && !self.function.holds_readings()
@@ -237,7 +241,8 @@ impl Counter {
     }
 
     pub fn misses_first_reading(&self) -> bool {
-        // A rate needs no first reading. Without a window, each result would search all readings.
+        // A rate needs no first reading. Skip the check without a window too, because each result
+        // would scan all readings.
         let needs_first =
             self.function != AggregateFunction::Rate && !self.function.holds_readings();
         if !needs_first || self.linked_since.is_none() {
@@ -336,7 +341,7 @@ impl Counter {
     }
 }
 
-/// Reads a [`series_value`].
+/// Splits a [`series_value`] into the start time and the series name.
 fn start_and_name<'s>(series: &'s Value<'_>) -> (i64, &'s [u8]) {
     let parts = match series {
         Value::Bytes(bytes) => bytes.split_first_chunk(),
@@ -347,7 +352,7 @@ fn start_and_name<'s>(series: &'s Value<'_>) -> (i64, &'s [u8]) {
     })
 }
 
-/// The name of a record's series, and its reading. `None` if it has none.
+/// The name of a record's series, and its reading. `None` if the record has no usable value.
 fn reading_of<'s>(
     function: AggregateFunction,
     value: &Value<'_>,
@@ -361,7 +366,7 @@ fn reading_of<'s>(
         _ => value.to_number()?,
     };
     let is_finite = !matches!(value, Value::Double(number) if !number.is_finite());
-    // In OpenTelemetry, a point that starts at its own time has an unknown start.
+    // In OpenTelemetry, a start time equal to the point's timestamp means an unknown start.
     let is_known = start < position.event_time;
     let reading = Reading {
         position,

@@ -17,7 +17,7 @@ use crate::accumulator::sorted::Subtotals;
 use crate::accumulator::sum::Sum;
 use crate::accumulator::{Position, kept};
 
-/// The start of a reading that does not say when its counter was zero.
+/// The `start` of a reading whose counter has an unknown start time.
 pub(super) const NO_START: i64 = i64::MIN;
 
 #[derive(Debug, Clone, Default)]
@@ -25,18 +25,19 @@ pub(super) struct Series {
     pub readings: BTreeSet<Reading>,
     /// The sum of the readings that precede a reset. It is a double if any reading is.
     before_resets: Sum,
-    /// See [`Reading::falls_to`].
+    /// The number of steps for which [`Reading::falls_to`] is true.
     falls: u32,
-    /// See [`Reading::dips_to`].
+    /// The number of steps for which [`Reading::dips_to`] is true.
     dips: u32,
-    /// True if the call names the replica of each reading.
+    /// True if the aggregate call identifies the replica that sent each reading.
     pub has_replicas: bool,
-    /// The reading before the window, and the steps up to it. Both are set for each report.
+    /// The last reading before the window, and the step counts up to it. Both are set for each
+    /// emit.
     pub origin: Option<Reading>,
     pub earlier: Steps,
 }
 
-/// Rows that come from one record share a position. They are ordered by value.
+/// One sample of a counter. Rows from one record share a position, and are ordered by value.
 #[derive(Debug, Clone)]
 pub struct Reading {
     pub position: Position,
@@ -45,17 +46,17 @@ pub struct Reading {
     pub provenance: Provenance,
 }
 
-/// The steps of a series.
+/// The total increase of a series, and the time that it spans.
 pub(super) struct Growth {
     pub increase: Sum,
     pub elapsed_ms: i64,
-    /// The mean length of a step.
+    /// The mean time between two readings.
     pub step_ms: i64,
     /// The time of the last reading.
     pub end: i64,
 }
 
-/// A number of steps, and of the falls among them.
+/// A number of steps between readings, and how many of them are unexplained resets (`falls`).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Steps {
     pub count: u32,
@@ -63,10 +64,10 @@ pub struct Steps {
 }
 
 impl Series {
-    /// The memory of a series without readings. A tree allocates room for eleven values at once.
+    /// The memory of a series without readings. A B-tree node has room for eleven values.
     pub const BYTES: usize = size_of::<Series>() + 64 + 9 * size_of::<Reading>();
 
-    /// Returns false if the series has the reading already.
+    /// Inserts a reading. Returns false if the series already contains it.
     pub fn insert(&mut self, reading: Reading) -> bool {
         self.has_replicas |= reading.provenance.replica != 0;
         let (previous, next) = match self.readings.last() {
@@ -103,8 +104,9 @@ impl Series {
         self.readings.insert(reading)
     }
 
-    /// Inserts a new reading, or removes a known one. `resets` has [`Series::before_resets`] in a
-    /// form that can subtract, so all changes of the series must go through here.
+    /// Inserts a new reading, or removes an existing one. `resets` mirrors
+    /// [`Series::before_resets`] in a form that supports subtraction, so all changes to the series
+    /// must go through this method.
     pub fn change(&mut self, reading: Reading, resets: &mut Subtotals, is_removal: bool) {
         self.has_replicas |= reading.provenance.replica != 0;
         self.readings.remove(&reading);
@@ -132,7 +134,7 @@ impl Series {
         self.readings.extend((!is_removal).then_some(reading));
     }
 
-    /// `None` if there is no step. For `since`, see [`Series::zero`].
+    /// The series' increase, or `None` if there is no step. For `since`, see [`Series::zero`].
     pub fn growth(&self, since: i64) -> Option<Growth> {
         let origin = self.origin.clone().or_else(|| self.zero(since));
         (origin.is_some() || self.readings.len() > 1).then(|| self.growth_from(origin.as_ref()))?
@@ -156,14 +158,15 @@ impl Series {
         })
     }
 
-    /// The first reading, if no step leads to it.
+    /// The first reading, if there is no earlier reading or known zero to subtract from it.
     pub fn baseline(&self, since: i64) -> Option<&Reading> {
         let has_step = self.origin.is_some() || self.zero(since).is_some();
         self.readings.first().filter(|_| !has_step)
     }
 
-    /// The reading at the counter's start, if the group has had all its records `since` then.
-    /// Otherwise the first reading may hold the growth of any length of time before the job began.
+    /// A synthetic zero reading at the counter's start, unless that is before `since`, from when
+    /// the group has all its records. The first reading of an older counter may include any amount
+    /// of growth from before the job began.
     pub fn zero(&self, since: i64) -> Option<Reading> {
         let Reading {
             start, provenance, ..
@@ -179,7 +182,7 @@ impl Series {
         })
     }
 
-    /// The steps of the readings, after this one.
+    /// Counts the steps and falls of the readings, including the step from `origin`.
     pub fn steps(&self, origin: Option<&Reading>) -> Steps {
         let falls_first = origin.is_some_and(|origin| origin.falls_to(self.readings.first()));
         Steps {
@@ -188,8 +191,8 @@ impl Series {
         }
     }
 
-    /// True if the series falls here, and has lately done so at least three times, and in every
-    /// eighth step. Restarts are seldom that frequent.
+    /// True if the series has a fall in this window, and has recently had at least three, in at
+    /// least an eighth of its steps. Restarts are seldom that frequent.
     pub fn falls_often(&self) -> bool {
         let own = self.steps(self.origin.as_ref());
         let all = own.after(self.earlier);
@@ -207,7 +210,7 @@ impl Series {
 }
 
 impl Steps {
-    /// The sum of both, in which the earlier ones fade.
+    /// Adds the `earlier` counts, scaled down to under 64 steps so that old history decays.
     pub fn after(self, earlier: Steps) -> Steps {
         let divisor = earlier.count / 64 + 1;
         Steps {
@@ -238,7 +241,7 @@ impl Reading {
             && next.and_then(|it| it.value.to_f64()) > self.value.to_f64().map(|it| it * 0.9)
     }
 
-    /// An unknown start is equal to any other.
+    /// Compares the start times. An unknown start is equal to any other.
     pub fn cmp_starts(&self, other: &Reading) -> Ordering {
         match self.start.min(other.start) {
             NO_START => Ordering::Equal,
@@ -246,7 +249,7 @@ impl Reading {
         }
     }
 
-    /// The number, or the observations of the histogram.
+    /// The reading's value as a double. For a histogram, its number of observations.
     pub fn count(&self) -> f64 {
         let count = match &self.value {
             Value::Bytes(sample) => Sample::count_of(sample),
@@ -263,7 +266,7 @@ impl Reading {
         self.position.encode(out);
         self.provenance.encode(out);
         kept::encode(Some(&self.value), out);
-        // This keeps the unknown start short.
+        // Subtract `NO_START`, so that an unknown start is encoded as 0, in one byte.
         put_signed(out, self.start.wrapping_sub(NO_START));
     }
 

@@ -12,9 +12,10 @@ use crate::accumulator::sorted::{Multiset, Subtotals};
 #[derive(Debug)]
 pub(crate) struct SlidingCounter {
     counter: Counter,
-    /// Of all rows, with a reading or not.
+    /// The event times of all rows, even those without a reading.
     times: Multiset<i64>,
-    /// For each series: its readings before resets, and the repeated ones, which count once.
+    /// For each series: the sum of its readings before resets, and its duplicates, which count
+    /// once.
     details: BTreeMap<Box<[u8]>, (Subtotals, Multiset<Reading>)>,
 }
 

@@ -1,23 +1,23 @@
-//! How the observations are taken to be spread within a bucket. This follows Prometheus 3.
+//! Interpolation within a histogram bucket, as in Prometheus 3.
 //!
-//! `libm` gives the same bits on every broker.
+//! Logarithms and powers use `libm`, so that every broker computes identical results.
 
 use libm::{exp2, log2};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Bucket {
-    /// Equal to `upper` if all observations count as that value.
+    /// The lower bound. Equal to `upper` if all observations count as that value.
     pub lower: f64,
-    /// Infinite for the bucket above the last explicit bound.
+    /// The upper bound. Infinite for the bucket above the last explicit bound.
     pub upper: f64,
     pub count: f64,
-    /// True if the logarithms of the observations are spread evenly, and not the observations.
+    /// True if interpolation in this bucket is logarithmic rather than linear.
     pub is_logarithmic: bool,
 }
 
 impl Bucket {
-    /// The value below which this share of the observations lies. Above the last bound, it is that
-    /// bound.
+    /// The value below which the fraction `share` of the observations lies. The `+Inf` bucket
+    /// returns its lower bound.
     pub fn value_at(&self, share: f64) -> f64 {
         if share <= 0.0 || self.upper == f64::INFINITY || self.lower == self.upper {
             return self.lower;
@@ -34,7 +34,7 @@ impl Bucket {
         value.max(self.lower).min(self.upper)
     }
 
-    /// The share of the observations up to a value, inclusive.
+    /// The fraction of the observations that are at most `value`.
     pub fn share_up_to(&self, value: f64) -> f64 {
         if value >= self.upper {
             return 1.0;
@@ -42,13 +42,13 @@ impl Bucket {
         if value <= self.lower || self.upper == f64::INFINITY {
             return 0.0;
         }
-        // The difference of two halves cannot overflow.
+        // Halve the values, so that their differences cannot overflow.
         let [lower, value, upper] = [self.lower, value, self.upper].map(|it| self.scaled(it) / 2.0);
         let share = (value - lower) / (upper - lower);
         if share.is_nan() { 0.0 } else { share }
     }
 
-    /// The share of the observations from `lower` to `upper`, both inclusive.
+    /// The fraction of the observations from `lower` to `upper`, both inclusive.
     pub fn share_in(&self, lower: f64, upper: f64) -> f64 {
         let below = match lower <= self.lower {
             true => 0.0,

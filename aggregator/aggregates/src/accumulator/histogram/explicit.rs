@@ -8,9 +8,9 @@ use super::{BUCKETS_MAX, Bucket, put_count, put_double, read_count, read_double,
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Explicit {
-    /// Finite and increasing.
+    /// The buckets' upper bounds, which are finite and increasing.
     bounds: Vec<f64>,
-    /// The observations up to each bound that are above the one before, and those above the last.
+    /// The non-cumulative count of each bucket, followed by the count above the last bound.
     counts: Vec<f64>,
 }
 
@@ -25,8 +25,8 @@ impl Explicit {
         Ok(Explicit { bounds, counts })
     }
 
-    /// `up_to` has increasing bounds, each with all observations up to it, as `le` series do. A
-    /// client may be scraped while it counts, so these need not increase, or stay below `count`.
+    /// Builds buckets from ascending bounds with cumulative counts, as in `le` series. A scrape can
+    /// race with updates, so counts that decrease or exceed `count` are clamped.
     pub fn of_cumulative(up_to: &[(f64, f64)], count: f64) -> Explicit {
         let mut below = 0.0;
         let counts = up_to.iter().map(|it| it.1).chain([count]).map(|up_to| {
@@ -58,7 +58,7 @@ impl Explicit {
         self.counts.iter_mut()
     }
 
-    /// The first bucket begins at 0, unless its bound is lower.
+    /// The non-empty buckets. The first bucket begins at 0, unless its upper bound is negative.
     pub(super) fn filled(&self) -> Vec<Bucket> {
         let first = self.bounds.first().map_or(f64::MIN, |it| it.min(0.0));
         let lowers = [first].into_iter().chain(self.bounds.iter().copied());
@@ -73,7 +73,7 @@ impl Explicit {
         all.filter(|bucket| bucket.count > 0.0).collect()
     }
 
-    /// `None` if a count has fallen, or the bounds have changed.
+    /// The counts minus those of `earlier`. `None` if a count decreased or the bounds changed.
     pub fn since(&self, earlier: &Explicit) -> Option<Explicit> {
         let pairs = self.counts.iter().zip(&earlier.counts);
         let counts = pairs.map(|(own, other)| (own >= other).then_some(own - other));
@@ -83,7 +83,7 @@ impl Explicit {
         })
     }
 
-    /// Divides the observations of another histogram's bucket among these.
+    /// Distributes the observations of another histogram's bucket over these buckets.
     fn spread(&mut self, bucket: &Bucket) {
         let first = self.bounds.partition_point(|bound| *bound < bucket.lower);
         let uppers = self.bounds.iter().chain([&f64::INFINITY]).skip(first);
@@ -98,8 +98,8 @@ impl Explicit {
         }
     }
 
-    /// Divides the observations above another histogram's last bound like those that these buckets
-    /// have above it, as the Kaplan-Meier estimator does.
+    /// Distributes another histogram's `+Inf` bucket in proportion to the counts that these buckets
+    /// have above its lower bound, as the Kaplan-Meier estimator does.
     fn spread_open(&mut self, bucket: &Bucket) {
         let first = self.bounds.partition_point(|bound| *bound <= bucket.lower);
         let above: f64 = self.counts.iter().skip(first).sum();
@@ -133,7 +133,7 @@ impl Explicit {
     }
 }
 
-/// The sum of the histograms that have the same bounds, by the bits of those.
+/// One sum of histograms for each set of bounds, keyed by the bounds' bit patterns.
 #[derive(Debug, Default)]
 pub(super) struct Layouts(BTreeMap<Vec<u64>, Explicit>);
 
@@ -153,8 +153,8 @@ impl Layouts {
         }
     }
 
-    /// The sum of all and of some exponential buckets. It has the bounds of each, up to the first
-    /// above which there are only observations whose place is unknown.
+    /// Sums all layouts and the `exponential` buckets. The result has the union of their bounds, up
+    /// to the first bound above which all observations are in `+Inf` buckets.
     pub fn total(&self, exponential: &[Bucket]) -> Explicit {
         let mut buckets = Vec::from_iter(self.0.values().flat_map(Explicit::filled));
         buckets.extend_from_slice(exponential);

@@ -15,13 +15,13 @@ use super::{
     BUCKETS_MAX, Bucket, put_count, put_double, read_count, read_double, write_array, write_member,
 };
 
-/// The scales of OpenTelemetry's SDKs.
+/// The range of scales that OpenTelemetry's SDKs use.
 const SCALES: std::ops::RangeInclusive<i64> = -10..=20;
 /// Prometheus' finest scale, at which a bucket is 0.27 % wide.
 const SCALE_MAX: i64 = 8;
-/// No double is further from 1 than so many powers of two.
+/// An upper limit on the absolute binary exponent of any double.
 const EXPONENT_MAX: i64 = 1_100;
-/// The relative error of a bound that a sender has computed, as for its zero threshold.
+/// The relative error tolerated in a bound that a sender computed, such as its zero threshold.
 const BOUND_ERROR: f64 = 1e-12;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -34,7 +34,7 @@ pub struct Exponential {
 }
 
 impl Exponential {
-    /// Each side is the index of its first bucket, and its counts.
+    /// `sides` has the first bucket index and the counts of the positive, then the negative side.
     pub fn new(
         scale: i64,
         (zero_threshold, zero_count): (f64, f64),
@@ -74,7 +74,8 @@ impl Exponential {
         sides.chain([&mut self.zero_count])
     }
 
-    /// The zero bucket extends only to the sides that have observations, if any has.
+    /// The non-empty buckets, in ascending order. If only one side has observations, the zero
+    /// bucket extends only to that side.
     pub(super) fn filled(&self) -> Vec<Bucket> {
         let ([positive, negative], threshold) = (&self.sides, self.zero_threshold);
         let above = |(index, count): (&i64, &f64)| Bucket {
@@ -108,8 +109,8 @@ impl Exponential {
         libm::exp2(exponent).clamp(f64::MIN_POSITIVE, f64::MAX)
     }
 
-    /// `None` if a count has fallen, or the buckets have become finer: no running histogram can
-    /// divide its buckets.
+    /// The counts minus those of `earlier`. `None` if a count decreased or the buckets became
+    /// finer, which implies a reset: a running histogram cannot split its buckets.
     pub fn since(&self, earlier: &Exponential) -> Option<Exponential> {
         if self.scale > earlier.scale || self.zero_threshold < earlier.zero_threshold {
             return None;
@@ -127,7 +128,7 @@ impl Exponential {
         (step.zero_count >= 0.0).then_some(step)
     }
 
-    /// The sum has the lower scale and the wider zero bucket.
+    /// Adds `other`. The sum has the lower of the two scales and the wider zero bucket.
     pub fn add(&mut self, mut other: Exponential) {
         self.widen_zero(other.zero_threshold);
         other.widen_zero(self.zero_threshold);
@@ -141,7 +142,8 @@ impl Exponential {
         }
     }
 
-    /// Lowers the scale until each side has at most [`BUCKETS_MAX`] buckets, with the empty ones.
+    /// Lowers the scale until each side spans at most [`BUCKETS_MAX`] buckets, including empty
+    /// ones.
     pub(super) fn narrowed(mut self) -> Exponential {
         while self.sides.iter().any(|it| extent(it).count() > BUCKETS_MAX) {
             self.downscale(self.scale - 1);
@@ -162,7 +164,7 @@ impl Exponential {
         }
     }
 
-    /// Moves the buckets that end within a wider threshold into the zero bucket.
+    /// Raises the zero threshold, and merges the buckets that end within it into the zero bucket.
     fn widen_zero(&mut self, threshold: f64) {
         if threshold <= self.zero_threshold {
             return;

@@ -1,7 +1,7 @@
 //! `histogram_merge(h)`: the sum of delta histograms.
 //!
-//! Each is kept until the result is due. So a point that its sender has repeated counts once, and
-//! rounding does not depend on the order of the records.
+//! Every histogram is kept until the result is computed. So a point that was sent twice counts
+//! once, and rounding does not depend on the order of the records.
 //!
 //! ```text
 //! 1 too many | 0, count, each: sample bytes | series bytes | occurrences unsigned
@@ -14,10 +14,10 @@ use streamgauge_common::value::Value;
 
 use super::{Point, STATE_BYTES_MAX, Sample, TOO_MANY, Total};
 
-/// An encoded sample, and its series with its start.
+/// An encoded sample, and the name of its series including the start time.
 type Key = (Box<[u8]>, Box<[u8]>);
 
-/// The memory of an entry in a B-tree that is half full, beside its bytes.
+/// The memory of an entry, excluding its byte strings, in a B-tree that is half full.
 const ENTRY_BYTES: usize = 2 * size_of::<(Key, u64)>() + 32;
 
 #[derive(Debug, Clone, Default)]
@@ -28,7 +28,7 @@ pub struct Histograms {
 }
 
 impl Histograms {
-    /// `names` tell series apart, beside the point's own fields.
+    /// Adds a point. Its series is identified by `names` together with the point's own fields.
     pub fn add(&mut self, value: &Value<'_>, names: &[u8]) {
         if let Some(point) = Point::of(value) {
             let start = point.start_ms.map(i64::to_le_bytes);
@@ -53,7 +53,7 @@ impl Histograms {
             return;
         }
         let bytes = key.0.len() + key.1.len();
-        // Without a time, as in the results of a job, equal histograms are no copies.
+        // Deduplicate only samples with a timestamp. Others, such as job results, count each time.
         let most = Sample::time_of(&key.0).map_or(u64::MAX, |_| 1);
         let known = self.occurrences.entry(key).or_insert_with(|| {
             self.bytes += bytes;
@@ -83,7 +83,7 @@ impl Histograms {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        // A tree allocates room for eleven values at once.
+        // Add four entries, because even the first B-tree node has room for eleven values.
         let entries = self.occurrences.len() + 4 * usize::from(self.bytes > 0);
         size_of::<Histograms>() + self.bytes + entries * ENTRY_BYTES
     }

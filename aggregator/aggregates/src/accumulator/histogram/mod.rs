@@ -9,8 +9,8 @@
 //!            | nothing, or the bound `estimated_above`
 //! ```
 //!
-//! A bound or a sum is the u64 LE of its bits. A whole count `n` is `2n` unsigned, and any other
-//! is 1 and its bits.
+//! A bound or a sum is encoded as its bits, u64 LE. An integer count `n` is encoded as `2n`
+//! unsigned, and any other count as 1 followed by its bits.
 
 mod bucket;
 mod explicit;
@@ -30,14 +30,14 @@ pub use exponential::Exponential;
 pub use merged::Histograms;
 pub use point::{Kind, Point, Sample};
 
-/// The most bounds of a histogram, and the most exponential buckets on one side of zero.
+/// The maximum number of explicit bounds, and of exponential buckets on each side of zero.
 pub const BUCKETS_MAX: usize = 4_096;
-/// The most bytes of encoded histograms in one group and window.
+/// The maximum bytes of encoded histograms in one group and window.
 pub(super) const STATE_BYTES_MAX: Knob<usize> = Knob {
     production: 1 << 26,
     test: 1 << 18,
 };
-/// Doubles hold all whole numbers below this.
+/// Doubles represent all integers below this exactly.
 const WHOLE_MAX: f64 = (1u64 << 53) as f64;
 
 pub(super) const TOO_MANY: &str =
@@ -46,12 +46,12 @@ const MIXED_UNITS: &str = "the histograms have different units: group by unit, o
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Histogram {
-    /// Empty if it is unknown.
+    /// The unit of the observations, or empty if it is unknown.
     pub unit: String,
     /// The sum of the observations, if that is known.
     pub sum: Option<f64>,
     pub buckets: Buckets,
-    /// The lowest bound above which a sum has guessed the buckets of some observations.
+    /// In a sum of histograms: the lowest bound above which bucket counts are partly estimated.
     pub estimated_above: Option<f64>,
 }
 
@@ -80,12 +80,12 @@ impl Histogram {
         }
     }
 
-    /// False if nothing is known of the observations but their number and sum.
+    /// False if the histogram has only a count and a sum, and no bucket bounds.
     pub fn has_bounds(&self) -> bool {
         !matches!(&self.buckets, Buckets::Explicit(it) if it.bounds().is_empty())
     }
 
-    /// The lowest bound of which some observations are only known to exceed it.
+    /// The lowest bound above which some observations have an unknown or estimated bucket.
     pub fn unknown_above(&self) -> Option<f64> {
         let open = match &self.buckets {
             Buckets::Explicit(it) => it.exceeded_bound(),
@@ -102,10 +102,11 @@ impl Histogram {
         }
     }
 
-    /// `None` without observations.
+    /// The interpolated quantile at `share`. `None` if there are no observations.
     pub fn quantile(&self, share: f64) -> Option<f64> {
         let (buckets, mut rank) = (self.filled(), share * self.count());
-        // Between two buckets, Prometheus takes the upper one if it has searched from above.
+        // For a rank exactly between two buckets, choose the upper bucket in the cases in which
+        // Prometheus searches from the top.
         let is_upward = share >= 0.5 && matches!(self.buckets, Buckets::Exponential(_));
         let (last, others) = buckets.split_last()?;
         for bucket in others {
@@ -117,7 +118,7 @@ impl Histogram {
         Some(last.value_at(rank / last.count))
     }
 
-    /// The share of the observations from `lower` to `upper`. `None` without observations.
+    /// The fraction of the observations from `lower` to `upper`. `None` if there are none at all.
     pub fn fraction(&self, lower: f64, upper: f64) -> Option<f64> {
         let buckets = self.filled();
         let within = buckets
@@ -145,7 +146,7 @@ impl Histogram {
         })
     }
 
-    /// The sum of so many copies.
+    /// Multiplies the sum and all counts by `factor`.
     fn times(mut self, factor: f64) -> Histogram {
         self.sum = self.sum.map(|sum| sum * factor);
         match &mut self.buckets {
@@ -155,7 +156,7 @@ impl Histogram {
         self
     }
 
-    /// An object with the fields of an OTLP point.
+    /// The histogram as an object with the fields of an OTLP point.
     fn to_value(&self) -> Value<'static> {
         let mut out = String::from(match self.buckets {
             Buckets::Explicit(_) => r#"{"type":"histogram""#,
@@ -210,13 +211,13 @@ impl Histogram {
     }
 }
 
-/// The sum of histograms. It takes one part for each set of bounds, so that each is interpolated
-/// only once.
+/// A running sum of histograms. It keeps a subtotal for each set of bounds, so that each set is
+/// interpolated only once.
 #[derive(Debug, Default)]
 pub struct Total {
     explicit: explicit::Layouts,
     exponential: Option<Exponential>,
-    /// The buckets of the first histogram without observations. They serve if all are empty.
+    /// The buckets of the first empty histogram, used for the result if all histograms are empty.
     empty: Option<Buckets>,
     unit: String,
     sum: f64,
@@ -226,7 +227,7 @@ pub struct Total {
 }
 
 impl Total {
-    /// `Err` has the reason and the remedy.
+    /// Adds a histogram. Fails with a reason and a hint if its unit differs.
     pub fn add(&mut self, histogram: Histogram) -> Result<(), &'static str> {
         let is_empty = histogram.count() == 0.0;
         let bounds = [self.unknown_above, histogram.unknown_above()];
@@ -251,7 +252,7 @@ impl Total {
         self.explicit.is_empty() && self.exponential.is_none() && self.empty.is_none()
     }
 
-    /// NULL if nothing was added.
+    /// The sum as a histogram object, or NULL if nothing was added.
     pub fn into_value(self) -> Value<'static> {
         let buckets = match (self.explicit.is_empty(), self.exponential) {
             (true, None) => self.empty,
@@ -275,12 +276,12 @@ impl Total {
     }
 }
 
-/// False for a number that cannot be a bucket's count. The limit keeps all sums finite.
+/// True if the number is a valid bucket count. The upper limit keeps all sums finite.
 pub fn is_count(count: f64) -> bool {
     (0.0..=u64::MAX as f64).contains(&count)
 }
 
-/// Removes the rounding errors from the sum of counts that were divided among buckets.
+/// Rounds a count that is almost an integer, to undo errors from splitting counts among buckets.
 pub fn rounded(count: f64) -> f64 {
     match (count - count.round()).abs() <= count * 1e-12 {
         true => count.round(),
@@ -288,7 +289,7 @@ pub fn rounded(count: f64) -> f64 {
     }
 }
 
-/// A count as a whole number, if it is one.
+/// A count as an integer value if it is a whole number, and otherwise as a double.
 pub fn count_value(count: f64) -> Value<'static> {
     match count.fract() == 0.0 && count.abs() < WHOLE_MAX {
         true => Value::Int(count as i64),
@@ -335,7 +336,7 @@ fn write_array(name: &str, numbers: impl Iterator<Item = f64>, out: &mut String)
     out.push(']');
 }
 
-/// Unlike `Display`, `Debug` uses an exponent for very small and very large numbers.
+/// Writes a JSON number. `Debug`, unlike `Display`, uses an exponent for very small or large ones.
 fn write_number(number: f64, out: &mut String) {
     match count_value(number) {
         Value::Int(whole) => _ = write!(out, "{whole}"),

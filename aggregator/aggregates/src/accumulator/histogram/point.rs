@@ -1,12 +1,12 @@
-//! What a record gives to `histogram_increase` and `histogram_merge`.
+//! The input of `histogram_increase` and `histogram_merge` for one record.
 //!
 //! ```text
 //! point   provenance | kind u8 | series 16 bytes | start i64 LE | le f64 LE | sample
 //! sample  count f64 BE | time i64 BE | histogram (see mod.rs)
 //! ```
 //!
-//! The bytes of two samples compare by count and then by time. So a counter finds how often a
-//! series of samples falls, as it does for numbers.
+//! Encoded samples sort by count and then by time. So a counter can detect decreases in a series of
+//! samples in the same way as in a series of numbers.
 
 use streamgauge_common::codec::Reader;
 use streamgauge_common::value::Value;
@@ -30,7 +30,7 @@ pub enum Kind {
 pub struct Point<'b> {
     pub provenance: Provenance,
     pub kind: Kind,
-    /// A hash of what names the series, without `le`.
+    /// A hash of the fields that identify the series, excluding `le`.
     pub series: [u8; 16],
     pub start_ms: Option<i64>,
     /// The bound of a [`Kind::Bucket`].
@@ -41,7 +41,7 @@ pub struct Point<'b> {
 
 #[derive(Debug, Clone)]
 pub struct Sample {
-    /// The time that the sender gives. It need not be the job's event time.
+    /// The sender's timestamp, which may differ from the job's event time.
     pub time_ms: Option<i64>,
     pub histogram: Histogram,
 }
@@ -56,7 +56,7 @@ impl<'b> Point<'b> {
         Value::Bytes(parts.concat().into())
     }
 
-    /// `None` for NULL.
+    /// Decodes a point from a value. `None` for NULL.
     pub fn of(value: &'b Value<'_>) -> Option<Point<'b>> {
         let Value::Bytes(bytes) = value else {
             return None;

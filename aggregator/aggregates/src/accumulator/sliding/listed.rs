@@ -1,4 +1,4 @@
-//! The rows of a frame in the order of a list, so that a result reads no more of them than fit.
+//! A frame's rows, sorted in list order, so that a result reads only the rows that fit the list.
 
 use std::cmp::Reverse;
 use std::iter::repeat_n;

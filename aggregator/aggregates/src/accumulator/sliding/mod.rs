@@ -1,5 +1,5 @@
-//! Aggregates over the frames of OVER, which need a result after every row. No result takes a pass
-//! over the frame: a row costs O(1) or O(log n), and a list also its own bounded length.
+//! Aggregates over the frames of OVER, which need a result after every row. No result scans the
+//! frame: a row costs O(1) or O(log n), plus, for a list, the list's bounded length.
 //!
 //! | functions | method |
 //! |---|---|
@@ -9,8 +9,8 @@
 //! | `approx_count_distinct` | sorted hashes, in `distinct_sketch.rs` |
 //! | `increase`, `rate` | the readings of each series, in `counter/sliding.rs` |
 //!
-//! A result depends on the rows in the frame alone, and not on those that have left it. So the
-//! state is never encoded, but built again from the rows.
+//! A result depends only on the rows in the frame, and not on those that have left it. So the state
+//! is never encoded, but rebuilt from the rows.
 
 mod listed;
 mod queue;
@@ -27,12 +27,12 @@ use listed::Listed;
 use queue::Queue;
 use values::Values;
 
-/// The most memory that a [`Sliding`] usually needs for a row, beside its texts.
+/// The usual upper limit on a [`Sliding`]'s memory per row, excluding the row's strings.
 pub const SLIDING_ROW_BYTES: usize = 256;
 
 /// The aggregate of a frame that rows enter and leave.
 ///
-/// EXCLUDE cuts a frame into several *parts*. The rows of a part leave in the order of their entry.
+/// EXCLUDE splits a frame into several *parts*. The rows of each part leave in FIFO order.
 #[derive(Debug)]
 pub struct Sliding {
     function: AggregateFunction,
@@ -42,7 +42,7 @@ pub struct Sliding {
 
 #[derive(Debug)]
 enum State {
-    /// One for each part.
+    /// One queue for each part of the frame.
     Queues(Vec<Queue>),
     Values(Box<Values>),
     Listed(Listed),
@@ -60,7 +60,7 @@ enum Growing {
     Values(Box<Values>),
 }
 
-/// A result, and the doubts about it.
+/// An aggregate's result, with flags for the problems that affect it.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub value: Value<'static>,
@@ -124,7 +124,7 @@ impl Sliding {
         }
     }
 
-    /// Approximate memory. It depends on the rows in the frame alone.
+    /// Approximate memory in bytes. It depends only on the rows in the frame.
     #[inline]
     pub fn bytes(&self) -> usize {
         let of_series = match &self.state {
@@ -143,7 +143,7 @@ impl Running {
 
     fn of(accumulator: Accumulator) -> Running {
         use AggregateFunction::{ApproxTopK, CountDistinct};
-        // The first has its result at hand, and the second must keep its memory bounded.
+        // These need no index: `count(DISTINCT)` is O(1), and `approx_top_k` must bound its memory.
         let is_plain = matches!(accumulator.function(), CountDistinct | ApproxTopK { .. });
         let values = match &accumulator {
             Accumulator::Tally(tally) if !is_plain => Values::of(tally),

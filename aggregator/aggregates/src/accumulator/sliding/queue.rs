@@ -1,14 +1,14 @@
-//! A queue of rows whose aggregate takes amortised constant time, by merges alone.
+//! A two-stack queue of rows, whose aggregate takes amortised constant time and only merges.
 //!
-//! Rows enter one stack, which has a total. When the other stack is empty, they all move there, and
-//! each becomes the total of itself and the later ones.
+//! Rows are pushed onto `entered`, which has a running total. When `leaving` is empty, a pop moves
+//! them all there, and replaces each with the aggregate of itself and all later rows.
 
 use crate::accumulator::retractable::Operands;
 use crate::accumulator::{Accumulator, AggregateFunction};
 
 #[derive(Debug, Default)]
 pub struct Queue {
-    /// The oldest row is on top.
+    /// The stack of suffix aggregates, with that of the oldest row on top.
     leaving: Vec<Accumulator>,
     entered: Vec<Accumulator>,
     entered_total: Option<Accumulator>,
@@ -28,7 +28,7 @@ impl Queue {
     pub fn pop(&mut self) {
         if self.leaving.is_empty() {
             self.entered_total = None;
-            // The other stack gives its memory back, so that a frame does not keep it twice.
+            // Take over the allocation of `entered`, so that the frame does not hold two.
             self.leaving = std::mem::take(&mut self.entered);
             self.leaving.reverse();
             for at in 1..self.leaving.len() {

@@ -1,5 +1,5 @@
-//! The functions of a [`Tally`] over values that can be removed, each with an index from which its
-//! result is read.
+//! The functions of a [`Tally`] with support for removing values. Each function keeps an index from
+//! which its result is read.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -20,27 +20,27 @@ pub struct Values {
     function: AggregateFunction,
     counts: Multiset<Sorted>,
     index: Index,
-    /// Of the distinct values.
+    /// The total payload bytes of the distinct values.
     text_bytes: usize,
 }
 
 #[derive(Debug)]
 enum Index {
     None,
-    /// The values that are or spell numbers, split after the percentile's rank. A discrete one also
-    /// has all values, in case that some are no numbers.
+    /// The numbers and numeric strings, split after the percentile's rank. A discrete percentile
+    /// also keeps a split of all values, in case some are not numeric.
     Percentile(Share, Split<Sorted>, Option<Split<InTimeOrder>>),
     Sums(Subtotals),
     Frequent(u32, BTreeSet<(Reverse<u64>, Sorted)>),
     Mode(BTreeSet<(Reverse<u64>, InTimeOrder)>),
-    /// For each bit, the number of values that have it.
+    /// For each bit, the number of values in which it is set.
     Bits(Box<[u64; 64]>),
     /// A lower bound on the length of a result that lists all values.
     ListBytes(u64),
 }
 
 impl Values {
-    /// `None` for a function that needs no counts of values.
+    /// Creates the empty state. `None` for a function that does not use value counts.
     pub fn new(function: AggregateFunction) -> Option<Values> {
         use AggregateFunction::*;
         use MultisetFunction::{BitAnd, BitOr, BitXor, Mode, PercentileDisc, PercentileUpper};
@@ -85,7 +85,7 @@ impl Values {
         };
         let before = self.counts.change(key.clone(), times, is_removal);
         let after = changed(before, times);
-        // 1 if the value is new or gone.
+        // 1 if the value enters or leaves the set of distinct values, else 0.
         let distinct = u64::from(before == 0 || after == 0);
         let text_bytes = key.0.payload_bytes() as u64;
         self.text_bytes = changed(self.text_bytes as u64, distinct * text_bytes) as usize;
@@ -126,7 +126,7 @@ impl Values {
         }
     }
 
-    /// The value as a [`Tally`] counts it. `None` if it is skipped.
+    /// Normalises a value as a [`Tally`] does before counting it. `None` if it is skipped.
     fn key_of(&self, value: &Value<'_>) -> Option<Sorted> {
         let value = match self.function {
             _ if value.is_null() => return None,
@@ -195,7 +195,7 @@ impl Values {
         Accumulator::Tally(Box::new(tally))
     }
 
-    /// How many trees have each distinct value.
+    /// The number of trees that hold a copy of each distinct value.
     fn copies(&self) -> usize {
         match self.index {
             Index::Percentile(_, _, Some(_)) => 3,
@@ -205,13 +205,13 @@ impl Values {
     }
 
     pub fn bytes(&self) -> usize {
-        // A tree allocates room for eleven values at once.
+        // Add ten entries, because even the first B-tree node has room for eleven values.
         let of_tree = (self.counts.counts().len() + 10) * ENTRY_BYTES + self.text_bytes;
         size_of::<Values>() + self.copies() * of_tree
     }
 }
 
-/// Moves a key among those that are ordered by their counts.
+/// Changes a key's count from `before` to `after` in a set that is ordered by count.
 fn recount<K: Ord>(frequent: &mut BTreeSet<(Reverse<u64>, K)>, key: K, before: u64, after: u64) {
     let entry = (Reverse(before), key);
     frequent.remove(&entry);

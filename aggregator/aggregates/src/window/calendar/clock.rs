@@ -1,41 +1,40 @@
-//! The wall clock of a time zone, as windows need it.
+//! Converts between instants and a time zone's local time, for calendar windows.
 //!
-//! Clocks are set forward and back, but no window may begin before the one in front of it. So
-//! windows follow the latest time that the clock has shown: while it repeats an hour, they see it
-//! stand still. A window begins when the clock first shows its start or, if the clock skips that, a
-//! later time.
+//! Clocks are set forward and back, but window starts must never decrease. So windows follow the
+//! latest local time reached so far, which stays constant while the clock repeats an hour. A window
+//! begins when the clock first shows its start or, if the clock skips that, a later time.
 //!
 //! ```text
 //! set forward   01:58 01:59 03:00 03:01             a window from 02:30 begins at 03:00
 //! set back      02:58 02:59 02:00 … 02:59 03:00     a window from 02:30 begins at the first 02:30
 //! ```
 //!
-//! The rules of the time zones are part of the program. The files of the system are never read, so
-//! that all brokers with the same program have the same windows.
+//! The time zone database is bundled in the binary. The system's files are never read, so all
+//! brokers with the same binary compute the same windows.
 
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 
-/// After this year, clocks are no longer set forward and back. The table of changes needs an end,
-/// and no country has decided for so long.
+/// Offset changes after this year are ignored. The table of changes must be finite, and no country
+/// has set rules so far ahead.
 const LAST_YEAR_WITH_CHANGES: i16 = 2199;
 
-/// See the top of this file. Times on the clock are milliseconds since it showed 1970-01-01 00:00.
+/// A time zone's local time, made monotonic. Local times are in ms since 1970-01-01 00:00 local.
 #[derive(Clone)]
 pub(super) struct WallClock {
     changes: Arc<[Change]>,
-    /// How far this clock is behind the others of its zone.
+    /// How far this clock runs behind the zone's local time. This implements window offsets.
     behind_ms: i64,
 }
 
-/// The clock was set.
+/// A change of the zone's UTC offset at the instant `at`.
 struct Change {
     at: i64,
-    /// What the clock shows from then on, less the instant.
+    /// The UTC offset from `at` on.
     ahead_ms: i64,
-    /// The latest time that the clock has shown up to then.
+    /// The latest local time reached up to `at`.
     shown: i64,
 }
 
@@ -80,7 +79,7 @@ impl WallClock {
         })
     }
 
-    /// The latest time that the clock has shown up to an instant.
+    /// The latest local time reached up to an instant.
     pub fn shown(&self, instant: i64) -> i64 {
         let changes = self.changes.partition_point(|change| change.at <= instant);
         let last = changes.checked_sub(1).and_then(|at| self.changes.get(at));
@@ -93,7 +92,7 @@ impl WallClock {
         let changes = self.changes.partition_point(|change| change.shown < time);
         let last = changes.checked_sub(1).and_then(|at| self.changes.get(at));
         let instant = last.map_or(time, |change| time - change.ahead_ms);
-        // The clock is set past the time before it shows it.
+        // If a change skips over this local time, return the instant of that change.
         let next = self.changes.get(changes);
         next.map_or(instant, |change| instant.min(change.at))
     }
@@ -104,7 +103,7 @@ fn find_time_zone(name: &str) -> Option<TimeZone> {
     (!zone.is_unknown()).then_some(zone)
 }
 
-/// A time zone's name in its usual spelling. `None` if there is no such zone.
+/// A time zone's IANA name in its standard spelling. `None` if there is no such zone.
 pub fn time_zone_name(name: &str) -> Option<String> {
     find_time_zone(name)?.iana_name().map(str::to_owned)
 }

@@ -1,19 +1,19 @@
-//! Panes that were asked for before.
+//! A cache of calendar panes.
 //!
-//! Merge asks for the same few panes in each group, and to work one out takes about a microsecond.
+//! Merge looks up the same few panes for each group, and computing one takes about a microsecond.
 
 use std::sync::Mutex;
 
 use super::Pane;
 
-/// A power of two, so that the upper bits of a hash choose a place.
+/// The number of cache slots. A power of two, so that the upper bits of a hash select a slot.
 const PLACES: usize = 64;
 
-/// A table with room for one pane at each place. Every clone begins with an empty one, so threads
-/// with an assigner of their own never meet here.
+/// A direct-mapped cache of panes. A clone starts empty, so threads that each have their own
+/// assigner never contend for the lock.
 #[derive(Default)]
 pub(super) struct KnownPanes {
-    /// Panes by a timestamp in them. Empty until the first one is known.
+    /// The slots, each with a timestamp and its pane. Allocated on first use.
     places: Mutex<Vec<Option<(i64, Pane)>>>,
 }
 
@@ -24,9 +24,9 @@ impl Clone for KnownPanes {
 }
 
 impl KnownPanes {
-    /// Looks up the pane of a timestamp, or works it out.
+    /// Returns the cached pane of a timestamp, or computes it with `work_out` and caches it.
     pub fn find(&self, timestamp: i64, work_out: impl FnOnce() -> Option<Pane>) -> Option<Pane> {
-        // Nobody waits for the table: to work the pane out is faster.
+        // Skip the cache if it is locked: computing the pane is faster than waiting.
         let Ok(mut places) = self.places.try_lock() else {
             return work_out();
         };

@@ -3,8 +3,9 @@
 //! A day has 24 hours, or 23 or 25 when daylight saving begins or ends. A day that a zone has
 //! skipped, as Samoa did with 2011-12-30, has no window.
 //!
-//! All times here are either instants, or times on the [`WallClock`] of the windows. An offset is a
-//! clock that runs behind: business days from 06:00 are the days of a clock that is 6 hours late.
+//! All times here are either instants or local times on the windows' [`WallClock`]. A window offset
+//! is modelled as a clock that runs behind: business days from 06:00 are the days of a clock that
+//! is 6 hours slow.
 
 mod clock;
 mod known_panes;
@@ -20,20 +21,20 @@ use known_panes::KnownPanes;
 pub use periods::Length;
 use periods::{DAY_MS, Periods, Unit};
 
-/// About a thousand years. With longer windows, sums could overflow.
+/// The maximum window length, about a thousand years. Longer windows could overflow time sums.
 const LENGTH_MS_MAX: i64 = 400_000 * DAY_MS;
 
-/// The times at which something begins or ends.
+/// The sequence of instants (*steps*) at which windows begin or end.
 #[derive(Debug, Clone, Copy)]
 struct Steps {
     periods: Periods,
-    /// How far apart the steps in a period are, from its start. Without it, there is one for each
+    /// The interval between steps, counted from each period's start. `None` for one step per
     /// period.
     every: Option<Length>,
 }
 
 impl Steps {
-    /// A single step, at the start of each period.
+    /// One step at the start of each period.
     fn at(periods: Periods) -> Steps {
         Steps {
             periods,
@@ -61,18 +62,18 @@ impl Steps {
     }
 }
 
-/// How a window lies to the steps.
+/// How a window's bounds are derived from the steps.
 #[derive(Debug, Clone, Copy)]
 enum Size {
-    /// A window begins at a step, and ends after so many milliseconds.
+    /// A window begins at a step, and lasts this many milliseconds.
     Time(i64),
-    /// A window ends at a step, and begins so much earlier on the clock.
+    /// A window ends at a step, and begins this much earlier in local time.
     Calendar(Length),
-    /// A window ends at a step, and begins with the period that the step is in.
+    /// A window ends at a step, and begins at the start of the period that the step is in.
     Period,
 }
 
-/// See [`super::WindowAssigner::calendar_hopping`] and
+/// Windows that follow a time zone's calendar. See [`super::WindowAssigner::calendar_hopping`] and
 /// [`super::WindowAssigner::calendar_cumulative`].
 #[derive(Clone)]
 pub struct CalendarWindows {
@@ -80,8 +81,8 @@ pub struct CalendarWindows {
     steps: Steps,
     size: Size,
     known: KnownPanes,
-    /// Says all that the windows depend on. A part of the text of a job's state, so it must not
-    /// change between builds.
+    /// A description of all parameters of the windows. It is part of the text that describes a
+    /// job's state, so it must not change between builds.
     text: Arc<str>,
 }
 
@@ -110,7 +111,7 @@ impl CalendarWindows {
             _ if size == every => return Self::tumbling(size, time_zone, offset_ms),
             (Length::Time(size_ms), _) => (Steps::at(Periods::new(every)?), Size::Time(size_ms)),
             (_, Length::Time(every_ms)) => {
-                // The steps begin anew each day, so that they keep to the clock.
+                // Restart the steps each day, so that they stay aligned with local time.
                 let is_regular = every_ms > 0 && DAY_MS % every_ms == 0;
                 let periods = Periods::new(Length::Days(1)).filter(|_| is_regular)?;
                 let every = Some(every);
@@ -120,7 +121,7 @@ impl CalendarWindows {
                 let mut periods = Periods::new(every)?;
                 match (size, periods.unit) {
                     (Length::Months(count), Unit::Month) => periods.first += count,
-                    // Not every day is in every month, so these windows end at the steps.
+                    // Not every month has every day, so align the windows' ends to the steps.
                     (Length::Months(_), Unit::Day) => {}
                     _ => periods.later_ms = size.about_ms(),
                 }
@@ -158,7 +159,7 @@ impl CalendarWindows {
         Self::new(steps, Size::Period, [size; 2], text, time_zone, offset_ms)
     }
 
-    /// The offset must be shorter than the second length.
+    /// `None` if a length or the zone is invalid, or the offset is not shorter than `lengths[1]`.
     fn new(
         steps: Steps,
         size: Size,
@@ -192,7 +193,7 @@ impl CalendarWindows {
         let start = match self.size {
             Size::Time(size_ms) => end - size_ms,
             Size::Calendar(size) => {
-                // If the clock skips the end, it still shows an earlier time just before.
+                // Use the local time just before `end`, as the clock may skip the end time itself.
                 let shown = clock.shown(end - 1);
                 let end = match self.steps.every {
                     None => self.steps.periods.around(shown).1,
@@ -221,8 +222,8 @@ impl CalendarWindows {
         })
     }
 
-    /// The last end of a window at or before an instant, and the first one after it. `None` near
-    /// both ends of the 64-bit range, where sums could overflow.
+    /// The last window end at or before an instant, and the first one after it. `None` near either
+    /// limit of `i64`, where sums could overflow.
     fn ends_around(&self, instant: i64) -> Option<(i64, i64)> {
         if instant.unsigned_abs() > i64::MAX.unsigned_abs() / 2 {
             return None;
@@ -243,7 +244,7 @@ impl CalendarWindows {
         self.ending_at(self.ends_around(time)?.1)
     }
 
-    /// From the last end of a window at or before `time` to the next one.
+    /// The interval from the last window end at or before `time` to the next window end.
     pub(super) fn step_at(&self, time: i64) -> Option<Window> {
         let (start, end) = self.ends_around(time)?;
         Window::new(start, end)
@@ -261,7 +262,7 @@ impl CalendarWindows {
             return None;
         }
         let next = self.first_ending_after(last.end())?;
-        // The nearest bounds around the timestamp: a window starts or ends there.
+        // The pane lies between the nearest window bounds (starts or ends) around the timestamp.
         let start = last.start().max(ended);
         let end = first.end().min(next.start());
         Some(Pane {

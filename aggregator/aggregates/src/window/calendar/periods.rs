@@ -1,19 +1,19 @@
 //! Lengths and periods of the calendar: days, weeks and months.
 //!
-//! All times here are times on a clock, in milliseconds since it showed 1970-01-01 00:00. Each day
-//! has 24 hours there.
+//! All times here are local times, in milliseconds since 1970-01-01 00:00 local time. In local
+//! time, every day has 24 hours.
 
 use std::fmt;
 
 pub(super) const DAY_MS: i64 = 86_400_000;
 
-/// The Monday of the week in which 1970 began, counted in days from then.
+/// The Monday of the week of 1970-01-01, in days relative to that date.
 const FIRST_MONDAY: i64 = -3;
 
 /// A length of time. All but [`Length::Time`] depend on the calendar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Length {
-    /// In milliseconds.
+    /// A fixed duration in milliseconds.
     Time(i64),
     Days(i64),
     /// Weeks begin on Monday.
@@ -44,8 +44,8 @@ impl Length {
         }
     }
 
-    /// The time on the clock that is this much earlier. If the month has no such day, it is the end
-    /// of that month.
+    /// Subtracts this length from a local time. If the earlier month has no such day, returns the
+    /// end of that month.
     pub fn before(self, time: i64) -> i64 {
         match self {
             Length::Months(count) => {
@@ -58,7 +58,7 @@ impl Length {
         }
     }
 
-    /// The last time on the clock for which [`Length::before`] gives `time` or less.
+    /// The latest local time for which [`Length::before`] returns at most `time`.
     pub fn after(self, time: i64) -> i64 {
         match self {
             Length::Months(count) => {
@@ -72,7 +72,7 @@ impl Length {
     }
 }
 
-/// When a month begins on the clock. Months are counted from January 1970.
+/// The local time at which a month begins. Months are counted from January 1970.
 pub(super) fn month_start(month: i64) -> i64 {
     const DAYS_BEFORE: [i64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
     const LEAP_DAYS_BEFORE_1970: i64 = 477;
@@ -85,7 +85,7 @@ pub(super) fn month_start(month: i64) -> i64 {
     ((year - 1970) * 365 + leap_days + DAYS_BEFORE[of_year as usize]) * DAY_MS
 }
 
-/// The month of a time on the clock.
+/// The month that contains a local time, counted from January 1970.
 pub(super) fn month_of(time: i64) -> i64 {
     // 400 years have 146,097 days. The guess is wrong by one month at most.
     let guess = (time.div_euclid(DAY_MS) * 4800).div_euclid(146_097);
@@ -99,9 +99,9 @@ pub(super) struct Periods {
     pub unit: Unit,
     /// How many units each period has.
     count: i64,
-    /// A unit at which a period begins.
+    /// The number of a day or month at which a period begins, which aligns all periods.
     pub first: i64,
-    /// How much later than that the periods begin.
+    /// An offset that is added to the start of every period.
     pub later_ms: i64,
 }
 
@@ -129,7 +129,7 @@ impl Unit {
 }
 
 impl Periods {
-    /// `None` for a length that does not depend on the calendar.
+    /// Periods of the given length. `None` for a length that does not depend on the calendar.
     pub fn new(length: Length) -> Option<Periods> {
         let (unit, count, first) = match length {
             Length::Time(_) => return None,
@@ -145,13 +145,13 @@ impl Periods {
         })
     }
 
-    /// The same periods, but one of them begins on the day or month of `start`.
+    /// The same periods, realigned so that one of them begins on the day or month of `start`.
     pub fn counted_from(self, start: i64) -> Periods {
         let first = self.unit.of(start);
         Periods { first, ..self }
     }
 
-    /// The start of the period of a time on the clock, and that of the next one.
+    /// The start and the exclusive end of the period that contains a local time.
     pub fn around(&self, time: i64) -> (i64, i64) {
         let time = time - self.later_ms;
         let number = self.unit.of(time);

@@ -1,7 +1,7 @@
 //! Finds the delimiter, the header and the column types of CSV.
 //!
-//! A header is the first full row of some partition. It has only names, and must differ from the
-//! rows in a way that chance does not explain, since a row that is taken for it would be lost.
+//! A header is the first full row of some partition. It must contain only names, and differ clearly
+//! from the other rows, because a data row that is mistaken for a header would be lost.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,20 +13,20 @@ use super::table::{
 use super::{Detection, TEXT, is_most};
 use crate::adhoc::scalar;
 
-/// So many lines may precede a header.
+/// The number of leading lines that are searched for a header.
 const PREAMBLE_LINES_MAX: usize = 30;
 
-/// The sample with one delimiter.
+/// The sample's lines, split into cells with one candidate delimiter.
 struct Table<'l> {
     delimiter: char,
     header: Option<Cells<'l>>,
     /// The number of lines above the header, other than comments.
     titles: usize,
-    /// The lines with the usual number of cells, without the header.
+    /// The lines with the most common number of cells, excluding the header.
     rows: Vec<Cells<'l>>,
 }
 
-/// Plain text, unless the values are CSV with a header.
+/// Detects CSV with a header. Anything else is detected as plain text.
 pub(super) fn detect(partitions: &[Vec<&[u8]>]) -> Detection {
     let lines = |values: &'_ Vec<&[u8]>| -> Vec<String> {
         let lines = values.iter().map(|it| String::from_utf8_lossy(it));
@@ -54,7 +54,7 @@ pub(super) fn detect(partitions: &[Vec<&[u8]>]) -> Detection {
 }
 
 impl<'l> Table<'l> {
-    /// `None` unless most lines have the same number of cells.
+    /// Splits the lines by `delimiter`. `None` unless most have the same number of cells.
     fn of(partitions: &'l [Vec<String>], delimiter: char) -> Option<Table<'l>> {
         let split =
             |lines: &'l Vec<String>| Vec::from_iter(lines.iter().map(|it| cells(it, delimiter)));
@@ -74,7 +74,7 @@ impl<'l> Table<'l> {
             let rows = data().filter(|row| row.len() == width && Some(*row) != header);
             Vec::from_iter(rows.cloned())
         };
-        // A spreadsheet pads a title with delimiters.
+        // Require mostly filled cells, because spreadsheets pad title lines with delimiters.
         let is_full = |row: &Cells<'_>| {
             let filled = row.iter().filter(|it| !it.is_empty()).count();
             row.len() == width && filled >= width.div_ceil(2).max(2)
@@ -108,7 +108,7 @@ impl<'l> Table<'l> {
         }))
     }
 
-    /// W3C's extended log format and Zeek name their columns after `#Fields:` or `#fields`.
+    /// Builds the table from a `#Fields:` (W3C extended log format) or `#fields` (Zeek) line.
     fn of_directive(partitions: &'l [Vec<String>]) -> Option<Table<'l>> {
         let lines = || partitions.iter().flatten();
         let names =
@@ -134,7 +134,7 @@ impl<'l> Table<'l> {
     fn read_by(&mut self, header: &Cells<'_>) -> Detection {
         let (mut taken, mut remarks) = (BTreeSet::new(), Vec::new());
         let given: BTreeSet<&str> = header.iter().map(|it| &**it).collect();
-        // The header of another file must not make texts of the numbers.
+        // Drop other files' header rows, which would make numeric columns look like text.
         let count = self.rows.len();
         self.rows.retain(|row| {
             let known = row
@@ -144,7 +144,8 @@ impl<'l> Table<'l> {
         });
         let mut columns = Vec::new();
         for (at, name) in header.iter().enumerate() {
-            // The decoder finds the header under such numbered names too, and without a NUL.
+            // Strip NULs, and number empty or duplicate names. The decoder still recognises the
+            // header under these names.
             let name = name.replace('\0', "");
             let first = if name.is_empty() { at + 1 } else { 2 };
             let numbered = (first..).map(|number| format!("{name}_{number}"));
@@ -239,7 +240,7 @@ impl<'l> Table<'l> {
         format!("{{ csv: [{}]{delimiter} }}", columns.join(", "))
     }
 
-    /// A column has a type only if all its values in the sample have it.
+    /// A column's name in YAML, with a type only if all its values in the sample have that type.
     fn column(&self, at: usize, name: &str) -> String {
         let are_all = |is_of_type: fn(&str) -> bool| {
             let mut values = values(&self.rows, at).peekable();

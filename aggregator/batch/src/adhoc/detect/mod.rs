@@ -1,8 +1,8 @@
 //! Detects how a topic is to be read, from a sample of its values.
 //!
 //! A topic is OTLP if a value at either end of a partition is an export request, and JSON if one
-//! begins like an object. Otherwise it has the format that most of its lines fit, which the
-//! decoders of jobs decide, or else it is text.
+//! begins like an object. Otherwise it has the format in which the jobs' decoders can read most of
+//! its lines, or else it is text.
 
 mod csv;
 pub mod table;
@@ -17,13 +17,13 @@ use streamgauge_sql::computes_with_value;
 
 use super::{AdHoc, scalar};
 
-/// So many values at each end of a partition decide whether a topic is JSON.
+/// The number of values at each end of a partition that decide whether a topic is JSON.
 pub const DECISIVE_VALUES: usize = 20;
-/// The most lines that are tried in each format.
+/// The maximum number of lines that are tried in each format.
 const LINES_MAX: usize = 400;
 
-/// A decoder accepts more than is typical of its format, so each has a further test of a line and
-/// its fields. Of two formats that fit, the first wins.
+/// Tests whether a line and its decoded fields are typical of a format, since decoders also accept
+/// atypical lines. If two of the `LINE_FORMATS` fit, the first wins.
 type IsTypical = fn(&str, &Map<String, Value>) -> bool;
 const LINE_FORMATS: [(&str, IsTypical); 5] = [
     ("cri", |_, _| true),
@@ -36,23 +36,23 @@ const LINE_FORMATS: [(&str, IsTypical); 5] = [
 /// The detected format of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Detection {
-    /// As a declaration spells it.
+    /// The format, as it is written in a job declaration.
     pub format: String,
     /// True if each record is a list of objects, which needs `unnest: value`.
     pub is_list: bool,
-    /// The `changelog` that gives the current rows, if the records are change events.
+    /// For change events: the `changelog` setting that turns them into the table's current rows.
     pub changelog: Option<&'static str>,
     /// True if the lines look like CSV, whose header may be in a partition that the sample lacks.
     pub lacks_header: bool,
     /// Remarks on the format, for the user.
     pub remarks: Vec<String>,
-    /// True if a remark names another reading that would change figures.
+    /// True if a remark describes another interpretation of the data that would change results.
     pub is_ambiguous: bool,
-    /// The format that reads the same records without taking them apart, and its fields.
+    /// A simpler format that reads the same records without unpacking them, and its fields.
     whole: Option<(&'static str, &'static [&'static str])>,
-    /// True if some records are not one row each, such as a header.
+    /// True if some records do not yield exactly one row, such as a CSV header.
     changes_count: bool,
-    /// True if the format has a number named `value`.
+    /// True if the decoded records have a numeric field named `value`.
     has_number_value: bool,
 }
 
@@ -64,7 +64,7 @@ const OTLP_REQUEST: (&str, &[&str]) = (
 const ENVELOPE: (&str, &[&str]) = ("json", &["schema", "payload"]);
 
 impl Detection {
-    /// A format that needs nothing but its name.
+    /// A detection of the named format, with no further settings.
     pub fn named(format: &str) -> Detection {
         Detection {
             format: format.to_owned(),
@@ -79,7 +79,7 @@ impl Detection {
         }
     }
 
-    /// Each partition has some of its values in order: its first, if known, and its last.
+    /// Detects the format from each partition's sample: its first values, if known, then its last.
     pub fn of(partitions: &[Vec<&[u8]>]) -> Detection {
         let ends = partitions.iter().flat_map(|values| {
             let last = values
@@ -101,7 +101,7 @@ impl Detection {
             let mut signs = value.iter().filter(|byte| !byte.is_ascii_whitespace());
             b"[{\"".iter().all(|sign| signs.next() == Some(sign))
         };
-        // Windows writes a GUID in braces.
+        // Exclude Windows GUIDs, which also begin with a brace.
         let is_object = |value: &&[u8]| match value {
             [b'{', digits @ ..] => !digits
                 .first_chunk::<8>()
@@ -123,13 +123,13 @@ impl Detection {
             || is_most(ends.iter().copied().filter(is_text).count(), ends.len())
         {
             true => found,
-            // The decoder of JSON names the cause best.
+            // For binary data, use JSON, whose decoder gives the most helpful error.
             false => Detection::named("json"),
         }
     }
 
     fn of_objects(values: &[&[u8]]) -> Detection {
-        // A schema is often the largest part of a record, and is not parsed here.
+        // Split only the top-level members, to avoid parsing the schema, often the largest part.
         let objects = Vec::from_iter(values.iter().filter_map(|value| members(value)));
         let payloads = Vec::from_iter(objects.iter().filter_map(|object| {
             let schema = members(object.get("schema")?.get().as_bytes())?;
@@ -159,7 +159,7 @@ impl Detection {
             let decoder = Decoder::new(format, Projection::default(), &Schemas::default());
             let mut lines = Vec::new();
             for value in values().map(|it| trimmed(it)) {
-                // A string of line protocol may hold line breaks.
+                // Split a value only if it fails whole: line protocol strings may contain newlines.
                 match value.contains(&b'\n') && decoder.to_json(value).is_err() {
                     true => lines.extend(value.split(|byte| *byte == b'\n')),
                     false => lines.push(value),
@@ -194,8 +194,8 @@ impl Detection {
         })
     }
 
-    /// The simpler format that a query is written for, if any: it reads only `value` as a text, or
-    /// only the `payload` of an envelope. `plan` is that of the query over JSON.
+    /// The simpler format that the query is written for, if it reads only `value` as text, or only
+    /// the `payload` of an envelope. `plan` is the query's plan for the format JSON.
     pub fn simpler_format(&self, topic: &str, plan: &Plan, query: &AdHoc) -> Option<&'static str> {
         let (format, fields) = self.whole?;
         let names = names_read(plan, topic);
@@ -217,12 +217,12 @@ impl Detection {
         }
     }
 
-    /// The field `from` of a job that reads the topic in this way.
+    /// The YAML for the `from` field of a job that reads the topic in this format.
     pub fn source(&self, topic: &str) -> String {
         source_text(topic, &self.format, self.is_list)
     }
 
-    /// Sentences that name the settings with which a job reads the topic. Empty for plain JSON.
+    /// Notes for the user on the settings that a job needs to read the topic. Empty for plain JSON.
     pub fn notes(&self, topic: &str) -> Vec<String> {
         let (mut notes, source) = (Vec::new(), self.source(topic));
         match (self.is_list, self.format.as_str()) {
@@ -250,7 +250,7 @@ pub(super) fn source_text(topic: &str, format: &str, is_list: bool) -> String {
     format!("{{ topic: {}, format: {format}{unnest} }}", scalar(topic))
 }
 
-/// The first name of each path that a plan reads in a topic.
+/// The top-level field of each path that the plan reads from a topic.
 fn names_read<'p>(plan: &'p Plan, topic: &str) -> Vec<&'p str> {
     let inputs = plan.source_topics().into_iter().zip(plan.decoders());
     let paths = inputs
@@ -267,7 +267,7 @@ fn is_most(count: usize, total: usize) -> bool {
     count * 2 > total
 }
 
-/// Without a byte order mark and surrounding white space.
+/// Strips a byte order mark and surrounding whitespace.
 fn trimmed(value: &[u8]) -> &[u8] {
     value
         .strip_prefix(b"\xef\xbb\xbf")
@@ -295,7 +295,7 @@ fn changelog(objects: &[Members<'_>]) -> Option<&'static str> {
     found.map(|(changelog, _)| changelog)
 }
 
-/// How to read the fields inside the message of a log line, if it has any.
+/// A hint on how to read the JSON or `key=value` fields in a log message, if it has any.
 fn on_message(message: &str) -> Option<String> {
     let is_word = |name: &&str| {
         !name.is_empty()
@@ -317,7 +317,7 @@ fn on_message(message: &str) -> Option<String> {
     })
 }
 
-/// `WARN retries=3` is valid line protocol too, but has neither tags nor a time.
+/// True for line protocol with tags or a timestamp, so not for the valid `WARN retries=3`.
 fn is_point(line: &str, fields: &Map<String, Value>) -> bool {
     let (series, _) = line.split_once(' ').unwrap_or_default();
     let measurement = series.split(',').next().unwrap_or_default();
@@ -325,14 +325,14 @@ fn is_point(line: &str, fields: &Map<String, Value>) -> bool {
     !measurement.contains('=') && (has_time || measurement.len() < series.len())
 }
 
-/// The line begins with a pair, and has few keys without a value, which any word of prose would be.
+/// True if the line begins with `key=` and has few bare keys. Prose would parse as bare keys.
 fn is_logfmt(line: &str, fields: &Map<String, Value>) -> bool {
     const KEYS_MAX: usize = 100;
     let is_of_key = |letter: char| letter.is_alphanumeric() || "_-./@#".contains(letter);
     let is_pair = |key: &&String| key.chars().all(is_of_key) && line.contains(&format!("{key}="));
-    // Each key takes a search through the line.
+    // Limit the number of keys, because each one requires a search through the line.
     let pairs = fields.keys().take(KEYS_MAX).filter(is_pair).count();
-    // `a=1&b=2` and `a=1,b=2` are other formats.
+    // Reject `a=1&b=2` and `a=1,b=2`, which parse as one pair but are other formats.
     let is_one_word = fields.len() == 1 && line.matches('=').count() > 1 && !line.contains('"');
     line.trim_start_matches(is_of_key).starts_with('=')
         && pairs * 3 >= fields.len().min(KEYS_MAX) * 2

@@ -12,10 +12,10 @@ use super::is_most;
 pub const DELIMITERS: [char; 4] = [',', '\t', ';', '|'];
 pub const COLUMNS_MAX: usize = 1_000;
 const NAME_BYTES_MAX: usize = 200;
-/// Words that hardly occur in a row of data.
+/// Words that are common in column names and rare in data rows.
 const USUAL_NAMES: &str = "id name type status date time city country category description \
                            email level message title user key value code label";
-/// Columns with these words have digits, and some of their values may begin with 0.
+/// Words in the names of columns that hold digit codes, which may have leading zeros.
 const CODES: &str = "zip zipcode postal postcode phone isbn";
 
 /// The cells of a row.
@@ -35,15 +35,15 @@ pub fn is_name(cell: &str) -> bool {
     matches!(cell, "" | "#") || is_word && !is_sentence && cell.len() <= NAME_BYTES_MAX
 }
 
-/// True if a name stands above numbers or times. Among texts, some column must show that its name
-/// is none of its values, and none the opposite.
+/// True if `names` looks like a header: some column is mostly numbers, booleans or times, or some
+/// name clearly differs from its column's values and no name is frequent among them.
 pub fn is_header(names: &Cells<'_>, rows: &[Cells<'_>]) -> bool {
     let traits: [fn(&str) -> bool; 3] = [
         |cell| cell.contains(|it: char| it.is_ascii_digit()),
         |cell| cell.contains(['@', '/']),
         |cell| cell.starts_with(char::is_uppercase),
     ];
-    // The parts of a sentence are longer than the names of a table that has only texts.
+    // In an all-text table, require short names, so that a sentence is not taken for a header.
     let are_short = names.iter().all(|it| it.split(' ').count() <= 2);
     let (mut has_proof, mut has_doubt) = (false, false);
     for (at, name) in names.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
@@ -83,7 +83,7 @@ pub fn is_total(cell: &str) -> bool {
     LABELS.iter().any(|it| it.eq_ignore_ascii_case(label))
 }
 
-/// True for the name of a column whose digits are no quantity, such as a postcode.
+/// True for the name of a column of digit codes rather than quantities, such as a postcode.
 pub fn names_code(name: &str) -> bool {
     has_part(name, CODES)
 }
@@ -92,12 +92,12 @@ fn is_usual_name(name: &str) -> bool {
     !name.contains(' ') && has_part(name, USUAL_NAMES)
 }
 
-/// Unlike [`has_word`], this does not find `phone` in `iPhone`.
+/// Like [`has_word`], but does not split camel case, so `phone` does not match `iPhone`.
 fn has_part(name: &str, list: &str) -> bool {
     has_word(&name.to_lowercase(), list)
 }
 
-/// True if a name has one of the words of a list.
+/// True if a name contains one of the words of a space-separated list.
 pub fn has_word(name: &str, list: &str) -> bool {
     words_of(name)
         .iter()
@@ -119,7 +119,7 @@ pub(in crate::adhoc) fn words_of(name: &str) -> Vec<String> {
         .collect()
 }
 
-/// True for a number, a boolean or a time, in any local spelling.
+/// True for a number, a boolean or a time, in any locale's notation.
 pub fn is_typed(cell: &str) -> bool {
     let is_figure =
         cell.contains(|it: char| it.is_ascii_digit()) && !cell.contains(char::is_alphabetic);
@@ -130,7 +130,7 @@ pub(super) fn is_boolean(cell: &str) -> bool {
     cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false")
 }
 
-/// Ids such as `007`, `+4930123` and `12e45` are none.
+/// True if the cell is a number. Ids such as `007`, `+4930123` and `12e45` do not count.
 pub(super) fn is_number(cell: &str) -> bool {
     const DIGITS_MAX: usize = 30;
     let are_digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
@@ -152,7 +152,7 @@ pub fn cells(line: &str, delimiter: char) -> Cells<'_> {
     split(line, delimiter).unwrap_or_default()
 }
 
-/// Like [`cells`], with the reason if there are none.
+/// Like [`cells`], but returns an error for a malformed line.
 pub fn split(line: &str, delimiter: char) -> Result<Cells<'_>, Malformed> {
     if !delimiter.is_ascii() {
         let (line, delimiter) = (line.replace(delimiter, "\0"), delimiter.to_string());
@@ -165,7 +165,7 @@ pub fn split(line: &str, delimiter: char) -> Result<Cells<'_>, Malformed> {
     while let Some(text) = rest.filter(|_| cells.len() <= COLUMNS_MAX) {
         let cell;
         (cell, rest) = csv::split(text, delimiter as u8)?;
-        // Cells end at ASCII characters, and so are UTF-8 like their line.
+        // Cells end at ASCII characters, so each is a valid UTF-8 slice of the line.
         let start = cell.text.as_ptr().addr() - line.as_ptr().addr();
         let text = line.get(start..start + cell.text.len()).unwrap_or_default();
         cells.push(match cell.is_quoted {

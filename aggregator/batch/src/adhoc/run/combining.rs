@@ -1,4 +1,4 @@
-//! The way from fetched batches to combine, in [chunks](crate::adhoc::ahead).
+//! Passes fetched batches to combine, in [chunks](crate::adhoc::ahead).
 
 use streamgauge_protocol::batch::ReadError;
 
@@ -6,7 +6,7 @@ use super::{Run, Step, Watermarks};
 use crate::adhoc::ahead::{Piece, sources_of};
 
 impl Run {
-    /// Takes the next chunk. Returns a step if there is none.
+    /// Loads the next chunk into `self.chunk`. Returns a step if the caller must act first.
     pub fn read(
         &mut self,
         now_ms: i64,
@@ -15,7 +15,7 @@ impl Run {
         if self.ahead.is_empty()
             && let Some(partition) = self.scan.take_ended()
         {
-            // The end of the last one makes all rows due, so `conclude` announces it.
+            // Leave the last partition to `conclude`, because ending it emits all remaining rows.
             if self.options.watermarks != Watermarks::Following && !self.scan.partitions.is_empty()
             {
                 self.end(partition.scan.source);
@@ -26,7 +26,7 @@ impl Run {
         let opened = self.open_pieces(now_ms);
         (self.ahead).begin(&self.combiner, || self.rows.top_n_filter(), now_ms);
         match (self.ahead.take()?, opened) {
-            // Earlier pieces may hold the memory that is lacking.
+            // Process the chunk despite a memory shortage, since its pieces may hold that memory.
             (Some(chunk), Ok(_) | Err(ReadError::Memory(_))) => self.chunk = chunk,
             (_, Err(error)) => return self.fail_to_read(error),
             (None, Ok(true)) => {}
@@ -67,7 +67,7 @@ impl Run {
 
     fn fail_to_read(&mut self, error: ReadError) -> Result<Option<Step>, String> {
         if let ReadError::Memory(shortage) = &error {
-            // This lets the caller distinguish the failure from an invalid query.
+            // Record the shortage, so that the caller can distinguish it from an invalid query.
             self.memory.shortage = Some(*shortage);
         }
         match error {
@@ -79,7 +79,7 @@ impl Run {
         }
     }
 
-    /// Passes the chunk to combine, as far as that takes it before a flush.
+    /// Passes the current chunk to combine, and flushes if combine cannot accept all of it.
     pub fn combine(
         &mut self,
         now_ms: i64,
@@ -87,7 +87,7 @@ impl Run {
     ) -> Result<Option<Step>, String> {
         let may_add = !self.has_folded && !self.combiner.is_full();
         if let Some(pre_aggregate) = self.chunk.pre_aggregate.take_if(|_| may_add) {
-            // No record is late, so the pre-aggregate holds at the present watermarks too.
+            // No record is late, so the pre-aggregate is valid at the current watermarks too.
             let start = self
                 .combiner
                 .pre_aggregate_start(&sources_of(&self.chunk.pieces));
@@ -119,7 +119,7 @@ impl Run {
                 break;
             }
         }
-        // The candidates of a top-N raise the cutoff for the next chunks.
+        // Flush top-N candidates at once, because they tighten the cutoff for the next chunks.
         let has_candidates = self.ahead.is_prefiltered && self.combiner.pending_bytes() > 0;
         if self.chunk.pieces.is_empty() && !has_candidates {
             return Ok(None);

@@ -1,5 +1,5 @@
-//! The way from combine through merge to the rows. Merge works in portions, and a query can return
-//! to its caller after any of them.
+//! Passes combine's output through merge, and collects the rows. Merge works incrementally, and a
+//! query can return to its caller after each portion.
 
 use streamgauge_logical_plan::expression::SEVERAL_ROWS;
 use streamgauge_stream::combine::BAD_REASONS_MAX;
@@ -10,15 +10,15 @@ use super::{Run, Step, Tally, Watermarks};
 use crate::adhoc::spill::{self, Spill};
 use crate::dry_run::Unreadable;
 
-/// Final rows go to the caller once they take this much memory.
+/// Final rows are returned to the caller once they take this much memory.
 const READY_BYTES_MAX: usize = 1 << 20;
 
 const OF_SEVERAL_ROWS: &str = "a scalar subquery has more than one row; help: select an aggregate \
                                such as MAX, add ORDER BY with LIMIT 1, or compare by IN";
 
 impl Run {
-    /// Computes the remaining rows after the last record. Call it again after any other step than
-    /// [`Step::Done`] to go on.
+    /// Computes the remaining rows after the last record. To continue after any step other than
+    /// [`Step::Done`], call it again.
     pub fn conclude(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
         while !self.has_ended || !self.merger.is_done() {
             let has_values = self.spill.as_ref().is_some_and(Spill::has_uncounted_values);
@@ -41,7 +41,7 @@ impl Run {
                 self.has_ended = true;
                 self.flush(now_ms, is_stopped)?
             };
-            // A limit that only the last portion has passed leaves nothing out.
+            // Ignore a limit that only the last portion exceeded, because the result is complete.
             if let Some(step) = step.filter(|_| self.is_interrupted || !self.merger.is_done()) {
                 return Ok(step);
             }
@@ -52,7 +52,7 @@ impl Run {
         })
     }
 
-    /// Passes all that combine has to merge, which must be done with its last batch.
+    /// Flushes combine's output to merge, which must have finished its previous batch.
     pub fn flush(
         &mut self,
         now_ms: i64,
@@ -77,7 +77,7 @@ impl Run {
         }
     }
 
-    /// Completes merge's batch, unless a step comes first.
+    /// Continues merge's current batch until it is done, or a step must be returned to the caller.
     pub fn go_on(&mut self, is_stopped: &dyn Fn() -> bool) -> Result<Option<Step>, String> {
         let mut step = None;
         while step.is_none() && !self.merger.is_done() {

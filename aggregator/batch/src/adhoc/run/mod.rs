@@ -43,25 +43,25 @@ pub enum Watermarks {
     Held,
     /// As in a job, once the stored records are read. The query then follows new ones.
     Following,
-    /// As in a job. The query only counts, and has no rows.
+    /// As in a job. The query only collects counts, and returns no rows.
     OfJob,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct RunOptions {
     pub watermarks: Watermarks,
-    /// A further LIMIT.
+    /// A maximum number of rows, applied in addition to LIMIT.
     pub rows_max: usize,
-    /// The bound on the operators' state, and that on the rows that wait for the end.
+    /// The memory limit for the operators' state and, separately, for the buffered rows.
     pub memory_bytes_max: usize,
 }
 
 /// The reason why [`Run::work`] has returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Fetch what [`Run::wanted`] names.
+    /// The caller must fetch the offsets that [`Run::wanted`] returns.
     NeedsRecords,
-    /// Put this schema into the plan's `schemas`. A record of this batch has its id.
+    /// The caller must add schema `id`, used by a record of `batch`, to the plan's `schemas`.
     NeedsSchema {
         id: i32,
         source: i32,
@@ -72,17 +72,17 @@ pub enum Step {
     /// All records that the query needs have been read.
     Done,
     MemoryFull,
-    /// The caller has asked for it.
+    /// The caller's `is_stopped` returned true.
     Stopped,
 }
 
-/// The counts of a query.
+/// The numbers of records that a query has read, and of those that it could not use.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     pub records: u64,
     pub late: u64,
     pub tombstones: u64,
-    /// By reason.
+    /// The unreadable records, keyed by the reason.
     pub unreadable: BTreeMap<String, Unreadable>,
     /// Always false, since a query reads all records of its period.
     pub has_skipped_tail: bool,
@@ -93,35 +93,35 @@ pub struct Run {
     plan: Arc<Plan>,
     options: RunOptions,
     ahead: ReadAhead,
-    /// The rest of the chunk that combine is taking.
+    /// The part of the current chunk that combine has not processed yet.
     chunk: Chunk,
-    /// True if combine has folded pieces since its last flush. A pre-aggregate would overtake their
-    /// rows.
+    /// True if combine has aggregated pieces since its last flush. No pre-aggregate may be added
+    /// then, because it would overtake their rows.
     has_folded: bool,
     spill: Option<Spill>,
     combiner: Combiner,
     merger: Merger,
     scan: Scan,
     one_row: OneRow,
-    /// The partitions that have been read to the end that they had at the start.
+    /// The partitions that have been read up to their end offsets from the query's start.
     ended: Vec<PartitionScan>,
     rows: Rows,
     statement_warnings: Vec<Warning>,
-    /// The counts of merge.
+    /// The late and unreadable records that merge has counted.
     tally: Tally,
     pub results: u64,
     memory: Memory,
-    /// True if merge has run out of memory within a batch, and so can take no other.
+    /// True if merge ran out of memory within a batch, and so cannot accept another.
     is_interrupted: bool,
     /// True once merge has been sent the end of the input.
     has_ended: bool,
-    /// Explains an early end where the name of the limit does not.
+    /// A warning about why the query ended early, if the name of the limit does not explain it.
     cut_reason: Option<String>,
     is_finished: bool,
 }
 
 impl Run {
-    /// `plan` is that of the query's declaration.
+    /// Creates a run. `plan` is compiled from the query's declaration.
     pub fn new(
         query: &AdHoc,
         mut plan: Plan,
@@ -129,7 +129,7 @@ impl Run {
         options: RunOptions,
         now_ms: i64,
     ) -> Run {
-        // The end of the records would otherwise give a day of empty windows.
+        // Disable this, or the end of the input would emit a day of empty windows.
         plan.forget_after_ms = None;
         let is_bounded = options.watermarks == Watermarks::Held;
         if is_bounded {
@@ -163,7 +163,7 @@ impl Run {
         let rows = Rows::new(&query.0, &plan, options.rows_max, is_bounded);
         let ahead_bytes = options.memory_bytes_max.min(BUDGET.limit() / 4) / 8;
         Run {
-            // Where watermarks advance, each piece decides which one comes next.
+            // With advancing watermarks, do not read ahead: each piece determines which is next.
             ahead: match is_bounded {
                 true => ReadAhead::new(&plan, rows.top_n_filter(), ahead_bytes),
                 false => ReadAhead::new(&plan, None, 0),
@@ -197,7 +197,7 @@ impl Run {
         }
     }
 
-    /// Lets a query with [`Watermarks::Held`] use so many threads beside that of its caller.
+    /// Lets a query with [`Watermarks::Held`] use `count` threads in addition to the caller's.
     pub fn use_threads(&mut self, count: usize, spawn: Spawn) {
         let is_held = self.options.watermarks == Watermarks::Held;
         self.ahead.threads = (is_held && count > 0).then_some((count, spawn));
@@ -217,7 +217,7 @@ impl Run {
         &self.plan
     }
 
-    /// `None` if the columns depend on the records.
+    /// The names of the result's columns. `None` if they depend on the records.
     pub fn columns(&self) -> Option<Vec<String>> {
         let is_following = self.options.watermarks == Watermarks::Following;
         let may_delete = self.plan.results.having.is_some() || self.plan.writes_records();
@@ -231,7 +231,7 @@ impl Run {
         )
     }
 
-    /// True if the query follows rows that change, and has LIMIT or OFFSET without ORDER BY.
+    /// True if a following query has rows that can change, and LIMIT or OFFSET without ORDER BY.
     pub fn cuts_changes(&self) -> bool {
         self.options.watermarks == Watermarks::Following && self.rows.cuts_changes()
     }
@@ -245,7 +245,7 @@ impl Run {
         self.scan.wanted(bytes)
     }
 
-    /// Takes the committed batches of a fetch, and the offset after them.
+    /// Buffers the committed batches of a fetch. `next_offset` is the offset after them.
     pub fn push(&mut self, source: i32, batches: Vec<(BatchHeader, Bytes)>, next_offset: i64) {
         self.scan.push(source, batches, next_offset);
     }
@@ -255,7 +255,7 @@ impl Run {
         (!self.scan.is_live).then(|| self.scan.left())
     }
 
-    /// Processes buffered batches. `is_stopped` is asked now and then.
+    /// Processes buffered batches until the caller must act. Polls `is_stopped` periodically.
     pub fn work(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
         while !self.rows.is_complete() {
             let step = match () {
@@ -280,7 +280,7 @@ impl Run {
         (self.memory).offset_ranges(&self.scan, &self.merger, &self.rows, buffer_bytes)
     }
 
-    /// Decides what comes next when no batch is ready.
+    /// Handles the case that no batch is ready: concludes the query, or requests more records.
     fn pause(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
         if self.scan.partitions.is_empty() {
             match self.options.watermarks {
@@ -323,11 +323,11 @@ impl Run {
 
     fn end(&mut self, source: i32) {
         self.combiner.end_history(source);
-        // It fails only for a source that was never assigned.
+        // Ignore the error, which occurs only for a source that was never assigned.
         drop(self.combiner.advance_watermark(source, END_OF_TIME));
     }
 
-    /// Ends all windows after the records that were read, so that [`Run::take_rows`] has all rows.
+    /// Stops reading and closes all windows, so that [`Run::take_rows`] returns all rows.
     pub fn finish(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
         if self.options.watermarks != Watermarks::OfJob {
             super::check_records(&self.plan, self.combiner.counters())?;
@@ -356,7 +356,7 @@ impl Run {
             false if step == Step::HasRows => step = Step::Done,
             false => {}
         }
-        // No record is to blame for a constant that cannot be computed.
+        // An error on the dummy record means that a constant expression failed: fail the query.
         let is_constant = |it: &Unreadable| it.offset == 0 && self.one_row.0.contains(&it.source);
         let mut unreadable = self.tally().unreadable.into_iter();
         if let Some((reason, _)) = unreadable.find(|(_, it)| is_constant(it)) {
@@ -365,7 +365,7 @@ impl Run {
         Ok(step)
     }
 
-    /// The rows that are known by now and were not taken before. While the query follows its
+    /// Returns the rows that have become available since the last call. While the query follows its
     /// topics, these include changed rows, and with ORDER BY all rows.
     pub fn take_rows(&mut self) -> Vec<Row> {
         match self.is_finished || self.scan.is_live || self.rows.is_streaming() {
@@ -374,22 +374,22 @@ impl Run {
         }
     }
 
-    /// See [`Rows::last_key`].
+    /// The first sort key of the last row within the limit; see [`Rows::last_key`].
     pub(super) fn last_key(&self) -> Option<Value<'static>> {
         self.rows.last_key().cloned()
     }
 
-    /// Says that the caller keeps all rows that it takes, so that they count as the query's memory.
+    /// Declares that the caller keeps the rows that it takes, so they count as the query's memory.
     pub fn keep_rows(&mut self) {
         self.memory.keeps_rows = true;
     }
 
-    /// Why the memory budget has ended the query with [`Step::MemoryFull`], if it has.
+    /// The shortage, if the memory budget ended the query with [`Step::MemoryFull`].
     pub fn shortage(&self) -> Option<Shortage> {
         self.memory.shortage
     }
 
-    /// Frees the query. Returns the memory for the rows that were kept, and for one copy of them.
+    /// Drops the query, and returns a reservation for the kept rows and one copy of them.
     pub fn into_memory(mut self) -> Reservation {
         let memory = std::mem::replace(&mut self.memory, Memory::new());
         drop(self);
@@ -413,7 +413,7 @@ impl Run {
         }
     }
 
-    /// The likely reasons for a result that its author does not expect, the most serious first.
+    /// Warnings about the likely causes of an unexpected result, the most serious first.
     pub fn warnings(&self) -> Vec<Warning> {
         let (counters, merge) = (
             counters_of(&self.combiner, &self.merger),

@@ -1,4 +1,4 @@
-//! Finds the filter and the order by which a query can skip zones of one input.
+//! Extracts the filter and the order by which a query can skip zones (offset ranges) of an input.
 
 use std::cmp::Ordering;
 
@@ -14,24 +14,25 @@ use streamgauge_sql::OrderKey;
 use super::index::Zone;
 use super::zone_builder::{IndexedField, PATH_STEPS_MAX, read_format};
 
-/// A place in an order. Rows with greater scores come first.
+/// A position in the sort order. Rows with greater scores come first.
 pub(super) type Score = i128;
 
-/// ORDER BY sorts texts after all numbers, and times after those.
+/// The score offsets of strings and times: ORDER BY sorts numbers, then strings, then times.
 const TEXTS: Score = 1 << 65;
 const TIMES: Score = 1 << 66;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Demand {
     filter: Necessary,
-    /// The first key of a top-N of records.
+    /// The first sort key, if the query is a top-N of records.
     order: Option<(Monotone, OrderKey)>,
-    /// The column whose extents the broker is asked for.
+    /// The column for which the zones' value bounds are requested from the broker.
     pub field: Option<(Leaf, IndexedField)>,
 }
 
 impl Demand {
-    /// `format` is the text of the input's format, if the broker can decode that.
+    /// Derives the demand of input `number`; `None` if no record may be skipped. `format` is the
+    /// input's format as text, if the broker can decode it.
     pub fn of(
         plan: &Plan,
         number: usize,
@@ -40,7 +41,7 @@ impl Demand {
     ) -> Option<Demand> {
         let tree = plan.tree.as_ref().filter(|_| plan.latest.is_none())?;
         let (input, scan) = (tree.inputs.get(number)?, tree.scans.get(number)?);
-        // A record that fails the filter may replace a row, or show that its topic has a field.
+        // Skip nothing if even a filtered record may replace a row, or prove that a field exists.
         let checks_names = scan.outer_names.iter().any(|it| !it.tables.is_empty());
         if scan.is_changelog() || input.is_table || checks_names {
             return None;
@@ -54,7 +55,7 @@ impl Demand {
         let order = order.and_then(|key| Some((sorted(tree, &key.column)?, key.clone())));
 
         let mut compared = filter.comparisons();
-        // A field that is only compared with a large number may be an id or a size.
+        // Prefer time fields: one only compared with a large number may be an id or a size.
         compared.sort_by_key(|(value, _)| !value.reads_time());
         let compared = compared
             .into_iter()
@@ -81,8 +82,8 @@ impl Demand {
         })
     }
 
-    /// Leaves out the records from this timestamp on. The bounds are then those of timestamps, or a
-    /// scan limit would be spent on the newest records.
+    /// Excludes the records with timestamps from `end_ms` on. Zones then use timestamp bounds, so
+    /// that a scan limit is not spent on the newest, excluded records.
     pub fn until(mut self, end_ms: i64) -> Demand {
         let end = Necessary::NotBeyond(
             Leaf::Timestamp.into(),
@@ -131,7 +132,7 @@ impl Demand {
         best.unwrap_or(Score::MIN)
     }
 
-    /// The least score of a row whose first sort key is within an extent.
+    /// The least score of a row whose first sort key is within `extent`. `None` without an order.
     pub fn least_score(&self, extent: Extent) -> Option<Score> {
         Some(scores(extent, &self.order.as_ref()?.1).0)
     }
@@ -156,7 +157,7 @@ fn scores(extent: Extent, key: &OrderKey) -> (Score, Score) {
         Kind::Instant | Kind::WallClock => (TIMES + min, TIMES + max),
         Kind::Null if key.nulls_first => return (Score::MAX, Score::MAX),
         Kind::Null | Kind::Unreadable => return (Score::MIN, Score::MIN),
-        // The place of a text such as `NaN` depends on the other rows.
+        // The sort position of a string such as `NaN` depends on the other rows.
         Kind::Invalid | Kind::EpochText(_) if !key.nulls_first => return (Score::MIN, TEXTS),
         _ => return (Score::MIN, Score::MAX),
     };
@@ -166,7 +167,7 @@ fn scores(extent: Extent, key: &OrderKey) -> (Score, Score) {
     }
 }
 
-/// The text for the broker of a format that has a name, or was read from `written`.
+/// The format as text for the broker: its name, or else `written` if that parses to it.
 pub(super) fn format_text<'t>(format: &Format, written: Option<&'t str>) -> Option<&'t str> {
     let named = FORMATS.iter().find(|it| it.1 == format).map(|it| it.0);
     named.or_else(|| written.filter(|it| read_format(it).as_ref() == Some(format)))
@@ -183,7 +184,7 @@ fn indexed(path: &[PathStep], format: &str) -> Option<IndexedField> {
         .then_some(IndexedField { path, format })
 }
 
-/// Puts the columns of a node's input into their slots.
+/// Rearranges the columns of a node's input, so that they are indexed by the node's slots.
 pub(super) fn loaded(
     tree: &Tree,
     node: usize,
@@ -199,13 +200,14 @@ pub(super) fn loaded(
     (0..count).map(column).collect()
 }
 
-/// The column of the results with this name, if each result is computed from one record.
+/// Traces the result column `name` back to a monotone function of the source record. `None` unless
+/// each result is computed from one record.
 fn sorted(tree: &Tree, name: &str) -> Option<Monotone> {
     let ([input], [scan]) = (&tree.inputs[..], &tree.scans[..]) else {
         return None;
     };
     let (mut at, mut values) = (scan.parent.node, input.monotone_columns());
-    // For each column that is an object, its member with the name.
+    // For each column that is an object: its member called `name`.
     let mut members = Vec::new();
     loop {
         let node = tree.nodes.get(at)?;

@@ -1,30 +1,31 @@
-//! The zones that a broker knows of one partition, for one field.
+//! A broker's index of one field in one partition: the value bounds of each zone (offset range).
 
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_logical_plan::expression::ranges::Extent;
 
-/// An index build ends a zone with the batch that brings it to this size. The newest zones stay so
-/// small, since most queries read one of each partition.
+/// An index build ends a zone with the batch that brings it to this size. The newest zones stay
+/// this small, since most queries read one zone of each partition.
 pub(super) const ZONE_BYTES_MIN: u64 = if cfg!(test) { 200 } else { 32 << 10 };
-/// The size to which zones are merged once a few times as much follows them.
+/// The size up to which zones are merged once four times as much newer data follows them.
 pub(super) const ZONE_BYTES: u64 = if cfg!(test) { 200 } else { 256 << 10 };
-/// An index grows backwards in steps of up to this size, each of which is read forwards.
+/// The maximum bytes of one index build. An index grows backwards, but each build reads forwards.
 const STEP_BYTES_MAX: u64 = 128 * ZONE_BYTES;
-/// A larger zone is at most this fraction of the newer data in its topic, and in its partition.
+/// A zone above `ZONE_BYTES` is at most 1/512 of its topic's newer data, and 1/16 of its
+/// partition's.
 const TOPIC_DIVISOR: u64 = 512;
 const PARTITION_DIVISOR: u64 = 16;
 const PAGE_ZONES_MAX: usize = 4096;
 
-/// Bounds on the committed records of consecutive batches. They stay true when records are removed.
+/// Bounds on the committed records of consecutive batches. They stay valid if records are removed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Zone {
     pub offsets: Range<i64>,
     /// The size of the batches that have records.
     pub bytes: u64,
     pub max_timestamp: i64,
-    /// An extent for each kind of value in the field.
+    /// The minimum and maximum for each kind of value in the field.
     pub values: Vec<Extent>,
 }
 
@@ -39,13 +40,13 @@ impl Zone {
     }
 }
 
-/// The zones ascend and do not overlap. There are holes where no query has asked yet.
+/// A partition's zones, in offset order and without overlaps. Ranges not yet queried are holes.
 #[derive(Debug, Default)]
 pub struct BoundsIndex(Vec<Zone>);
 
 impl BoundsIndex {
-    /// The consecutive zones that are known at the end of these offsets, the newest first,
-    /// until they have so many bytes.
+    /// The consecutive indexed zones at the end of `offsets`, the newest first, until they add up
+    /// to `bytes`.
     pub fn page(&self, offsets: &Range<i64>, bytes: u64) -> Vec<&Zone> {
         let (mut page, mut end, mut found) = (Vec::new(), offsets.end, 0);
         let older = self.0.iter().rev();
@@ -60,7 +61,7 @@ impl BoundsIndex {
         page
     }
 
-    /// The offsets to index next for that page. `None` if it is complete.
+    /// The offsets to index next to complete the result of `page`. `None` if it is complete.
     pub fn missing(&self, offsets: &Range<i64>, bytes: u64) -> Option<Range<i64>> {
         let page = self.page(offsets, bytes);
         let end = page.last().map_or(offsets.end, |it| it.offsets.start);
@@ -74,7 +75,7 @@ impl BoundsIndex {
         Some(start.max(offsets.start).max(self.hole_at(end - 1).1.start)..end)
     }
 
-    /// The position for the zones around an unknown offset, and the unknown offsets there.
+    /// For an unindexed offset: the position at which to insert its zones, and the hole around it.
     fn hole_at(&self, offset: i64) -> (usize, Range<i64>) {
         let at = self.0.partition_point(|it| it.offsets.start <= offset);
         let before = at.checked_sub(1).and_then(|at| self.0.get(at));
@@ -82,7 +83,7 @@ impl BoundsIndex {
         (at, before.map_or(i64::MIN, |it| it.offsets.end)..end)
     }
 
-    /// Takes the zones of an index build that began at a missing offset.
+    /// Inserts the zones of an index build that began at `offset`, clipped to the hole there.
     pub fn insert(&mut self, offset: i64, mut zones: Vec<Zone>) {
         let (at, hole) = self.hole_at(offset);
         zones.retain_mut(|it| {
@@ -113,14 +114,14 @@ impl BoundsIndex {
         });
     }
 
-    /// Notes that the log has no records before this offset, in a zone that is never merged.
+    /// Records that the log starts at `start`, with an empty zone before it that is never merged.
     pub fn start_at(&mut self, start: i64) {
         self.0.retain(|it| it.offsets.start >= start);
         self.0.insert(0, Zone::empty(-1..start));
     }
 
-    /// Forgets the zones from an offset on if they claim more than the log has there, as after
-    /// compaction. A scan limit would otherwise cut a query that fits.
+    /// Drops the zones from `start` on if they total more than the log's actual `bytes`, as after
+    /// compaction. Stale sizes would make a scan limit truncate a query that fits.
     pub fn check_size(&mut self, start: i64, bytes: u64) {
         let at = self.0.partition_point(|it| it.offsets.start < start);
         if self.0.iter().skip(at).map(|it| it.bytes).sum::<u64>() > bytes {

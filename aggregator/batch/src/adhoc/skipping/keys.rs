@@ -1,4 +1,4 @@
-//! Finds the keys to which WHERE limits a query over upserts, so that a broker can look them up.
+//! Finds the keys that WHERE selects in a query over upserts, so that a broker can look them up.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,15 @@ use streamgauge_physical_plan::plan::Plan;
 
 use super::demand::loaded;
 
-/// The query has the same rows if it reads only the last record of each key with these values.
+/// The column values that WHERE selects. The query returns the same rows if it reads only the last
+/// record of each key that has these values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyFilter {
     pub topic: String,
-    /// By column, each as its [`Value::to_text`]. The columns need not be those of the key.
+    /// The allowed values of each column, as [`Value::to_text`]. The columns need not be key
+    /// columns.
     pub values: BTreeMap<String, Vec<String>>,
-    /// True if the query needs the last record of each window of such a key.
+    /// True if the query needs the last record of every window of a selected key.
     pub has_windows: bool,
 }
 
@@ -28,7 +30,8 @@ impl KeyFilter {
         let ([input], [scan]) = (&tree.inputs[..], &tree.scans[..]) else {
             return None;
         };
-        // Any record may show that its topic has a field.
+        // Checking a subquery's outer names needs all records, since any of them may have the
+        // field.
         let checks_names = scan.outer_names.iter().any(|it| !it.tables.is_empty());
         let takes_upserts = scan.is_changelog() || plan.latest.is_some();
         if !takes_upserts || scan.decodes_keys() || input.rows.unnests() || checks_names {
@@ -58,7 +61,7 @@ impl KeyFilter {
     }
 }
 
-/// Of several conditions on one column, the first counts.
+/// Adds each column's allowed values to `values`. Only the first condition on a column counts.
 fn collect(node: &Node, slots: Slots<'_>, values: &mut BTreeMap<String, Vec<String>>) {
     if let Node::And(parts) = node {
         parts.iter().for_each(|it| collect(it, slots, values));
@@ -67,7 +70,7 @@ fn collect(node: &Node, slots: Slots<'_>, values: &mut BTreeMap<String, Vec<Stri
     }
 }
 
-/// A column, and the values of which it has one if the condition is true.
+/// If the condition limits one column to constants, returns that column and those constants.
 fn allowed(node: &Node, slots: Slots<'_>) -> Option<(String, Vec<String>)> {
     match node {
         Node::Compare(Comparison::Equal | Comparison::NotDistinctFrom, left, right) => {
@@ -100,7 +103,7 @@ fn allowed(node: &Node, slots: Slots<'_>) -> Option<(String, Vec<String>)> {
 
 fn column(node: &Node, slots: Slots<'_>) -> Option<String> {
     let field = match node {
-        // A column that is compared with a time has this cast.
+        // A column that is compared with a time is wrapped in this cast, so look inside it.
         Node::Nested(inner) | Node::Cast(inner, CastTarget::Time(TimeForm::Epoch), _) => {
             return column(inner, slots);
         }
@@ -116,7 +119,7 @@ fn column(node: &Node, slots: Slots<'_>) -> Option<String> {
     }
 }
 
-/// `None` for a constant that equals a range of values, as a double does.
+/// The text of a constant. `None` if it can equal a range of values, as a double can.
 fn constant(node: &Node, column: &Node) -> Option<String> {
     let value = node.constant()?;
     let is_exact = match &value {

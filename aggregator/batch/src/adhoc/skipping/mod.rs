@@ -1,17 +1,16 @@
-//! Chooses the zones of its topics that a query reads.
+//! Data skipping: chooses the zones (offset ranges) of its topics that a query must read.
 //!
-//! A broker scans a partition when a query first asks, and keeps an `index` of zones with
-//! the least and greatest values of a field. From those, the query's `demand` says whether a
-//! zone can pass WHERE, and gives it a score: the best place of its rows in a top-N, or else its
-//! greatest timestamp. A pass reads the matching zones with the best scores, up to a number of
-//! bytes.
+//! A broker scans a partition on a query's first request, and keeps an `index` of zones with the
+//! minimum and maximum of a field. From these bounds, the query's `demand` decides whether a zone
+//! can match WHERE, and scores it: by the best rank that its rows could have in a top-N, or else by
+//! its greatest timestamp. A pass reads the best-scoring matching zones, up to a byte budget.
 //!
-//! Most queries have one pass, up to their scan limit. A top-N begins with a small one, and starts
-//! again with a larger one until no unread zone can reach its last row. Each pass is an ordinary
-//! [`Run`] that reads forwards, so the rows are those of a scan. Only ties between
-//! partitions may fall differently.
+//! Most queries run one pass, up to their scan limit. A top-N begins with a small pass, and
+//! restarts with a larger one until no unread zone can rank as high as its last row. Each pass is
+//! an ordinary [`Run`] that reads forwards, so it returns the same rows as a scan. Only ties
+//! between partitions may be broken differently.
 //!
-//! A query over upserts skips no zone. If WHERE names its `keys`, it reads their records alone.
+//! A query over upserts skips no zones. If WHERE selects `keys`, it reads only their records.
 
 mod demand;
 mod index;
@@ -34,12 +33,12 @@ pub use index::{BoundsIndex, Zone};
 pub use keys::KeyFilter;
 pub use zone_builder::{IndexedField, ZoneBuilder};
 
-/// A smaller input is read whole, so that its warnings are about all of its records.
+/// An input up to this size is read in full, so that its warnings cover all of its records.
 const SKIPPED_INPUT_BYTES_MIN: u64 = 4 * ZONE_BYTES;
 const FIRST_PASS_BYTES: u64 = 2 * ZONE_BYTES;
 const PASS_GROWTH: u64 = 4;
-/// A pass that would read over this fraction of the candidates reads them all. The earlier passes
-/// then add at most a sixth.
+/// If a pass would read more than one in this many candidate bytes, it reads them all. The earlier
+/// passes then add at most a sixth to the bytes read.
 const LAST_PASS_DIVISOR: u64 = 8;
 
 #[derive(Debug)]
@@ -47,13 +46,14 @@ pub struct Skipping {
     inputs: Vec<Input>,
     bytes_max: u64,
     pass_bytes: u64,
-    /// The score of the last row in the pass before.
+    /// The score of the last top-N row of the previous pass. Zones that score lower are not needed.
     cutoff: Score,
-    /// The number of rows that ends the query, if rows come before the end of the records.
+    /// The row count at which the query stops, if it emits rows before the end of its input.
     early_limit: Option<usize>,
     /// True if a row does not depend on which other records are read.
     is_stateless: bool,
-    /// True if the pass has left out zones for its size, or for lack of their bounds.
+    /// True if the pass omitted zones because of its byte budget, or because their bounds are
+    /// unknown.
     is_cut: bool,
 }
 
@@ -61,17 +61,17 @@ pub struct Skipping {
 struct Input {
     topic: String,
     demand: Demand,
-    /// The last timestamp that the query reads.
+    /// The greatest record timestamp that the query reads.
     last_ms: i64,
     partitions: BTreeMap<i32, Partition>,
     zones: Vec<Rated>,
-    /// True once a zone has had a time or a number in the field.
+    /// True once any zone has contained a time or a number in the indexed field.
     has_ordered_values: bool,
 }
 
 #[derive(Debug)]
 struct Partition {
-    /// The offsets before the indexed ones, with the bounds that are known of them.
+    /// The offsets that precede the indexed zones, as one zone with the bounds known so far.
     unindexed: Zone,
     indexed_bytes: u64,
     end_offset: i64,
@@ -85,7 +85,7 @@ struct Rated {
     offsets: Range<i64>,
     bytes: u64,
     max_timestamp: i64,
-    /// `None` if no record can pass the filter.
+    /// The zone's score. `None` if none of its records can pass the filter.
     score: Option<Score>,
     has_bad_values: bool,
     is_chosen: bool,
@@ -94,20 +94,21 @@ struct Rated {
 /// A request to the leader of a source partition.
 #[derive(Clone, Debug)]
 pub enum Need {
-    /// Pass a [`BoundsIndex::page`] to [`Skipping::add_page`].
+    /// Fetch a [`BoundsIndex::page`], and pass it to [`Skipping::add_page`].
     Page {
         offsets: Range<i64>,
         bytes: u64,
         field: Option<IndexedField>,
     },
-    /// Pass the first offset with this timestamp or a later one to [`Skipping::add_offset`].
+    /// Look up the first offset at or after this timestamp, and pass it to
+    /// [`Skipping::add_offset`].
     Offset { time_ms: i64 },
 }
 
-/// The records of a pass.
+/// Which records a pass reads and which it skips.
 #[derive(Clone, Debug, Default)]
 pub struct Choice {
-    /// By source, the offsets not to read. They ascend, and do not touch.
+    /// The offset ranges to skip, keyed by source id. They are sorted and never adjacent.
     pub skipped: BTreeMap<i32, Vec<Range<i64>>>,
     /// The size of the chosen zones.
     pub bytes: u64,
@@ -115,7 +116,7 @@ pub struct Choice {
     pub skips_bad_values: bool,
 }
 
-/// The first sort key of the last row of a finished top-N, if it has all its rows.
+/// The first sort key of a finished top-N's last row, or `None` if it has fewer than N rows.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LastKey(Option<Extent>);
 
@@ -125,19 +126,20 @@ impl LastKey {
     }
 }
 
-/// The standing of the rows of a pass.
+/// Whether the rows of a pass are the query's complete result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Complete,
-    /// Discard them, and make another pass.
+    /// Discard the rows, and run another pass.
     Again,
-    /// Records are missing, but none with a timestamp in this period, which may be empty.
+    /// The scan limit left records unread, but none with a timestamp in this (possibly empty)
+    /// range.
     Limited(Range<i64>),
 }
 
 impl Skipping {
-    /// For a query that ends. `None` if it reads all records anyway. `has_schemas` says that the
-    /// brokers resolve schema ids as the query does.
+    /// Plans skipping for a bounded query. `None` if it must read all records anyway. `has_schemas`
+    /// is true if the brokers resolve schema ids in the same way as the query.
     pub fn new(
         query: &AdHoc,
         plan: &Plan,
@@ -179,7 +181,7 @@ impl Skipping {
         let may_end_early = appends && order.is_none() && limit < usize::MAX;
         let is_stateless = plan.tree.as_ref().is_some_and(|it| it.is_stateless());
         let can_skip = bytes_max < u64::MAX || inputs.iter().any(|it| it.demand.can_skip());
-        // The pages of an unsorted query count from the oldest record.
+        // OFFSET in an unsorted query counts from the oldest record, so such a query skips nothing.
         let is_page = may_end_early && query.0.offset > 0 && bytes_max < u64::MAX;
         (can_skip && limit > 0 && !is_page).then_some(Skipping {
             inputs,
@@ -192,30 +194,30 @@ impl Skipping {
         })
     }
 
-    /// The number of rows with which the first records may answer the query, without an index.
+    /// The row count at which the query stops, if the first records may answer it without an index.
     pub fn early_limit(&self) -> Option<usize> {
         self.early_limit
     }
 
-    /// False if only the scan limit leaves out records.
+    /// True if WHERE or ORDER BY can rule out zones. Otherwise only the scan limit skips records.
     pub fn has_demand(&self) -> bool {
         self.inputs.iter().any(|it| it.demand.can_skip())
     }
 
-    /// True if the pass leaves out records that could give rows.
+    /// True if the pass skips records that could produce rows.
     pub fn is_cut(&self) -> bool {
         self.is_cut
     }
 
-    /// Names the offsets of a source that may be skipped.
+    /// Registers a source partition, with the range of its offsets that may be skipped.
     pub fn add_source(&mut self, source: i32, offsets: Range<i64>) {
         if let Some(input) = self.inputs.get_mut(split_source(source).0) {
             input.partitions.insert(source, Partition::new(offsets));
         }
     }
 
-    /// The requests for the next pass, by source. Ask again after their answers, until none is
-    /// left.
+    /// The requests that must precede the next pass, each with its source id. Call this again after
+    /// adding the responses, until it returns none.
     pub fn needs(&mut self) -> Vec<(i32, Need)> {
         for input in &mut self.inputs {
             input.drop_useless_field();
@@ -228,7 +230,7 @@ impl Skipping {
         inputs.flat_map(|it| it.needs(bytes, cutoff)).collect()
     }
 
-    /// Returns false if the page does not continue the zones that are known.
+    /// Adds a page of the zone index. Returns false if it is not contiguous with the known zones.
     pub fn add_page(&mut self, source: i32, page: Vec<Zone>) -> bool {
         let input = self.inputs.get_mut(split_source(source).0);
         input.is_some_and(|input| page.into_iter().all(|it| input.add(source, it).is_some()))
@@ -251,8 +253,8 @@ impl Skipping {
         }
     }
 
-    /// Each topic gets an equal share of the budget, and passes on what it does not need. So a
-    /// large topic does not crowd out the small one that it is joined with.
+    /// The byte budget of each topic. Topics get equal shares, and an unused share is
+    /// redistributed, so a large topic does not crowd out the small one that it is joined with.
     fn share(&self) -> u64 {
         let mut sizes = BTreeMap::<&str, u64>::new();
         for input in &self.inputs {
@@ -270,7 +272,8 @@ impl Skipping {
         left / sizes.len().max(1) as u64
     }
 
-    /// Begins a pass. If [needs](Self::needs) are left, their offsets stay unread.
+    /// Chooses the zones of the next pass. The offsets of unanswered [needs](Self::needs) are
+    /// skipped.
     pub fn choose(&mut self) -> Choice {
         self.is_cut = !self.needs().is_empty();
         let (share, mut choice) = (self.share(), Choice::default());
@@ -298,7 +301,7 @@ impl Skipping {
         choice
     }
 
-    /// Ends a pass that has read its records, and has found so many rows.
+    /// Ends a pass that found `rows` rows, and decides whether another pass is needed.
     pub fn conclude(&mut self, rows: usize, last: LastKey) -> Verdict {
         let mut inputs = self.inputs.iter();
         let cutoff = inputs.find_map(|it| it.demand.least_score(last.0?));
@@ -323,8 +326,9 @@ impl Skipping {
         Verdict::Again
     }
 
-    /// After [`Skipping::conclude`]: the period, possibly empty, in which no unread record could
-    /// change the rows of the pass. `None` if there is no such record at any time.
+    /// The (possibly empty) timestamp range in which no unread record could change the rows of the
+    /// pass. `None` if no unread record could change them at all. Call after
+    /// [`Skipping::conclude`].
     pub fn covered(&self) -> Option<Range<i64>> {
         let missed = self.inputs.iter().flat_map(|it| it.missed(self.cutoff));
         let newest_ms = self.zones().map(|it| it.max_timestamp).max();
@@ -382,7 +386,7 @@ impl Input {
         Some(())
     }
 
-    /// Gives up a field whose newest values are neither times nor numbers, and rule nothing out.
+    /// Stops using the indexed field if its newest zones hold no times or numbers, and may match.
     fn drop_useless_field(&mut self) {
         let has_candidates = self.zones.iter().any(|it| it.score.is_some());
         if self.demand.field.is_none() || self.has_ordered_values || !has_candidates {
@@ -399,14 +403,14 @@ impl Input {
         all.filter(|(_, it)| !it.unindexed.offsets.is_empty())
     }
 
-    /// Marks the best zones. Returns the best score for which the bytes have not sufficed.
+    /// Marks the best zones as chosen, up to `bytes`. Returns the best score that did not fit.
     fn choose(&mut self, bytes: u64, cutoff: Score) -> Option<Score> {
         let is_small = total(self.zones.iter()) <= SKIPPED_INPUT_BYTES_MIN;
         let rank = |it: &Rated| Reverse((it.score, it.max_timestamp, it.offsets.start));
         self.zones.sort_by_key(rank);
         let mut taken: u64 = 0;
         for it in &mut self.zones {
-            // Even without candidates, one zone is read: warnings show its values.
+            // Read one zone even if there is no candidate, so that warnings can show its values.
             it.is_chosen = is_small || taken == 0 || it.score >= Some(cutoff) && taken < bytes;
             taken = taken.saturating_add(it.bytes);
         }
@@ -443,7 +447,7 @@ impl Input {
         total(self.zones.iter().filter(|it| it.score >= Some(cutoff)))
     }
 
-    /// The same with the unindexed offsets, if their records are as large as the others.
+    /// `candidate_bytes` plus an estimate for the unindexed offsets, from the average record size.
     fn estimated_bytes(&self, cutoff: Score) -> u64 {
         let unindexed = self.unindexed().map(|(_, it)| {
             let Range { start, end } = it.unindexed.offsets;

@@ -19,7 +19,7 @@ use streamgauge_protocol::memory::Wait;
 use super::index::{ZONE_BYTES_MIN, Zone};
 use crate::adhoc::{AdHoc, Settings};
 
-/// A larger value is not decoded, since its copies would need working memory.
+/// Larger record values are not decoded, since copying them would need working memory.
 const VALUE_BYTES_MAX: usize = 1 << 20;
 pub(super) const PATH_STEPS_MAX: usize = 16;
 
@@ -65,7 +65,8 @@ pub(super) fn read_format(text: &str) -> Option<Format> {
 }
 
 impl ZoneBuilder {
-    /// Without a field, only the headers of batches are read. `None` if the field is invalid.
+    /// Creates a builder, or `None` if the field is invalid. Without a field, it reads only batch
+    /// headers.
     pub fn new(field: Option<&IndexedField>, schemas: &Schemas) -> Option<ZoneBuilder> {
         let field = match field {
             None => return Some(ZoneBuilder(Method::Headers)),
@@ -118,7 +119,7 @@ impl ZoneBuilder {
         Ok(all)
     }
 
-    /// The id of a schema that a build lacked. Records of that schema count as having any value.
+    /// Takes the id of a schema that `build` lacked. Its records are assumed to have any value.
     pub fn take_missing_schema(&mut self) -> Option<i32> {
         match &mut self.0 {
             Method::Field(reader) => reader.missing_schema.take(),

@@ -2,8 +2,8 @@
 //!
 //! The writer's schema and the projection are compiled into steps, each of which skips a value or
 //! stores it. A path finds a field by its name, by an alias, or through the subject's other
-//! versions (`schema/avro/evolution.rs`). Otherwise it is NULL. A union stands for the branch that
-//! the record has.
+//! versions (`schema/avro/evolution.rs`). Otherwise it is NULL. A union is read as the branch that
+//! the record holds.
 
 mod scalar;
 mod show;
@@ -30,10 +30,10 @@ pub struct Reader {
 #[repr(u8)]
 enum Step {
     SkipVarint,
-    /// Skips a length, and so many bytes.
+    /// Skips a length-prefixed value.
     SkipSized,
     Skip(usize),
-    /// These store the usual types, each straight into the slot with this number.
+    /// `Long` to `Instant` are fast paths that store a common type directly in the given slot.
     Long(usize),
     Double(usize),
     Text(usize),
@@ -45,8 +45,8 @@ enum Step {
         slot: usize,
         unit: TimeUnit,
     },
-    /// Reads the branch of a union of null and one other type, for which the next step stands.
-    /// Many schemas make every field optional.
+    /// Reads the branch index of a union of null and one other type. The next step reads that type,
+    /// unless the branch is null. Many schemas make every field optional.
     Optional {
         null_branch: usize,
     },
@@ -54,18 +54,18 @@ enum Step {
         scalar: Scalar,
         node: usize,
     },
-    /// A position in [`Reader::composites`].
+    /// An index into [`Reader::composites`].
     Composite(usize),
 }
 
-/// `node` is `None` where nothing is read.
+/// The steps that read a complex type. `node` is `None` if the projection needs nothing of it.
 #[derive(Debug)]
 #[repr(u8)]
 enum Composite {
     Record {
         node: Option<usize>,
         fields: Vec<Step>,
-        /// The values of the slots whose fields the writer lacks.
+        /// The default values, by slot, of the fields that the writer's schema lacks.
         defaults: Vec<(usize, Field<'static>)>,
     },
     Union(Vec<Step>),
@@ -81,11 +81,11 @@ enum Composite {
     Map {
         node: Option<usize>,
         wanted: Vec<(Box<str>, usize, Step)>,
-        /// The keys with dots that stand for several steps of a path, in the order of preference.
+        /// The dotted keys that match several steps of a path, in order of preference.
         dotted: Vec<(Box<str>, usize, Step)>,
         other: Step,
     },
-    /// Each step reads the same bytes: the paths name a field by its name and by an alias.
+    /// Steps that all read the same bytes, for a field that is read by both its name and an alias.
     Each(Vec<Step>),
 }
 
@@ -112,7 +112,7 @@ impl Reader {
         }
     }
 
-    /// `None` unless the payload is exactly one value of the schema.
+    /// Decodes `payload` into `slots`. Returns `None` unless it is exactly one value of the schema.
     pub fn read<'a>(&self, payload: &'a [u8], slots: Slots<'a, '_>) -> Option<()> {
         let mut walk = Walk {
             composites: &self.composites,
@@ -124,7 +124,7 @@ impl Reader {
     }
 }
 
-/// Works through a list instead of recursing, since types may form cycles and long chains.
+/// Compiles types into steps, with a work list: recursion could not handle cycles or long chains.
 struct Compiler<'c> {
     schema: &'c Schema,
     nodes: &'c [Node],
@@ -259,7 +259,7 @@ impl Compiler<'_> {
                     Step::Composite(self.composites.len() - 1)
                 }
             };
-            // A step that takes no bytes would be work that the budget does not see.
+            // Omit steps that consume no bytes, since the budget would not account for their work.
             if step != Step::Skip(0) || id != field.type_id {
                 steps.push(step);
             }
@@ -267,7 +267,7 @@ impl Compiler<'_> {
         steps
     }
 
-    /// For a union of null and one other type: the position of null, and the other type.
+    /// For a union of null and one other type: the index of the null branch, and the other type.
     fn optional(&self, id: TypeId) -> Option<(usize, TypeId)> {
         let Type::Union(branches) = self.schema.get(id) else {
             return None;
@@ -280,7 +280,7 @@ impl Compiler<'_> {
     }
 }
 
-/// The input is passed and returned by value, so that it stays in registers.
+/// Runs the steps over one value. The input is passed by value, so that it stays in registers.
 struct Walk<'a, 'r> {
     composites: &'r [Composite],
     slots: Slots<'a, 'r>,
@@ -415,12 +415,13 @@ impl<'a, 'r> Walk<'a, 'r> {
                     }
                     let found = wanted.iter().find(|(name, ..)| name.as_bytes() == key);
                     if let Some((_, child, _)) = found {
-                        // The last of equal keys counts.
+                        // If a key is repeated, its last value wins.
                         self.slots.clear(*child);
                     }
                     input = self.one(found.map_or(other, |(.., step)| step), input, depth)?;
                 }
-                // A nested field wins, so keys with dots fill only what is still missing.
+                // Nested fields take precedence, so dotted keys only fill slots that are still
+                // empty.
                 for ((_, child, step), value) in dotted.iter().zip(later) {
                     let Some(value) = value else { continue };
                     let found = self.slots.take_found(*child);

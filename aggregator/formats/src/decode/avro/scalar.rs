@@ -20,7 +20,7 @@ pub enum Scalar {
     Float,
     Double,
     String,
-    /// `size` is that of a fixed.
+    /// `size` is the length of an Avro `fixed`, and `None` for length-prefixed `bytes`.
     Bytes {
         size: Option<usize>,
     },
@@ -38,7 +38,7 @@ pub enum Scalar {
 }
 
 impl Scalar {
-    /// `None` for records, enums, arrays, maps and unions.
+    /// The scalar for type `id`; `None` for records, enums, arrays, maps and unions.
     pub fn of(schema: &Schema, id: TypeId) -> Option<Scalar> {
         let size = match schema.get(id) {
             Type::Fixed { size, .. } => Some(*size),
@@ -96,7 +96,7 @@ impl Scalar {
     }
 }
 
-/// Reads a number that must not be negative. Most take one byte.
+/// Reads a non-negative zigzag varint, with a fast path for the usual single byte.
 #[inline(always)]
 pub fn count(input: &mut Input<'_>) -> Option<usize> {
     if let [first, rest @ ..] = input.0
@@ -116,7 +116,7 @@ fn long_count(mut input: Input<'_>) -> Option<(usize, Input<'_>)> {
     Some((input.signed()?.try_into().ok()?, input))
 }
 
-/// Without a `size`, the bytes follow their length.
+/// Reads `size` bytes, or length-prefixed bytes if `size` is `None`.
 #[inline(always)]
 pub fn bytes<'a>(input: &mut Input<'a>, size: Option<usize>) -> Option<&'a [u8]> {
     let size = match size {
@@ -126,13 +126,13 @@ pub fn bytes<'a>(input: &mut Input<'a>, size: Option<usize>) -> Option<&'a [u8]>
     input.take(size)
 }
 
-/// Reads the position of a branch or a symbol.
+/// Reads the index of a union branch or an enum symbol, and returns that item of `choices`.
 #[inline(always)]
 pub fn choose<'c, T>(input: &mut Input<'_>, choices: &'c [T]) -> Option<&'c T> {
     choices.get(count(input)?)
 }
 
-/// Counts through the items of an array or a map.
+/// Tracks how many items remain in the current block of an array or a map.
 #[derive(Default)]
 pub struct Blocks {
     left: u64,
@@ -143,7 +143,7 @@ impl Blocks {
         if self.left == 0 {
             let count = input.signed()?;
             if count < 0 {
-                // The block's size in bytes follows a negative count.
+                // A negative count is followed by the block's size in bytes. Skip it.
                 input.signed()?;
             }
             self.left = count.unsigned_abs();
@@ -154,8 +154,8 @@ impl Blocks {
     }
 }
 
-/// Bounds the work for one value. Nulls and empty records take no bytes, so a few bytes could
-/// stand for any number of them.
+/// Bounds the work of decoding one value. Nulls and empty records take no bytes, so a few bytes
+/// could encode any number of them.
 pub(super) struct Budget(usize);
 
 impl Budget {

@@ -1,4 +1,4 @@
-//! A whole Avro value as JSON, with the values that expressions see.
+//! Converts a whole Avro value to JSON, with the same field values that expressions read.
 
 use streamgauge_common::value::write_json_string;
 
@@ -7,7 +7,7 @@ use crate::decode::JSON_DEPTH_MAX;
 use crate::decode::binary::Input;
 use crate::schema::avro::{Origin, ReaderField, Schema, Type, TypeId};
 
-/// `None` if the payload does not fit the schema, or if the text grows past `bytes_max`.
+/// Converts `payload` to JSON. `None` if it does not match the schema, or exceeds `bytes_max`.
 pub(crate) fn to_json(schema: &Schema, payload: &[u8], bytes_max: usize) -> Option<String> {
     let (json, rest) = write(schema, schema.root(), payload, bytes_max, false)?;
     rest.is_empty().then_some(json)
@@ -49,7 +49,7 @@ fn write<'a>(
 
 struct Writer<'a> {
     schema: &'a Schema,
-    /// False for the value as it was written.
+    /// True to resolve the value against the subject's latest version; false to show it as written.
     is_resolved: bool,
     input: Input<'a>,
     budget: Budget,

@@ -12,14 +12,14 @@ pub const NO_EVENT: &str = Fault::NoDebeziumEvent.text();
 
 /// The default of the connector's `unavailable.value.placeholder`.
 const PLACEHOLDER: &str = "__debezium_unavailable_value";
-/// The same as bytes in Base64 and in hexadecimal, as a UUID, and as an `hstore` in JSON.
+/// The placeholder in other encodings: Base64, hexadecimal, a UUID, and an `hstore` in JSON.
 const OTHER_PLACEHOLDERS: [&str; 4] = [
     "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==",
     "5f5f646562657a69756d5f756e617661696c61626c655f76616c7565",
     "b68a35a7-17ad-35b3-af2a-ae46edb4545a",
     r#"{"__debezium_unavailable_value":"__debezium_unavailable_value"}"#,
 ];
-/// No spelling of the placeholder is longer.
+/// An upper bound on the length of the placeholder in any encoding.
 const PLACEHOLDER_BYTES_MAX: usize = 2_048;
 
 pub fn read<'j>(event: &Object<'j>) -> Result<Event<'j>, Unread> {
@@ -76,7 +76,8 @@ fn time_us(object: &Object<'_>) -> Option<i64> {
     object.number("ts_us").or_else(of_milliseconds)
 }
 
-/// True if a column's JSON stands for a large value that an update has left as it was.
+/// True if a column's JSON is Debezium's placeholder for a large value that an update left
+/// unchanged.
 pub fn is_placeholder(json: &str) -> bool {
     let is_text = |json: &str| {
         text_of(json).is_some_and(|text| {
@@ -90,7 +91,7 @@ pub fn is_placeholder(json: &str) -> bool {
     match &elements(json)[..] {
         [] => is_text(json) || Object::of(json).has(PLACEHOLDER),
         [only] => is_text(only),
-        // An array of numbers has one for each byte.
+        // In an array of numbers, the placeholder has one element for each of its bytes.
         numbers => {
             let numbers = numbers
                 .iter()
@@ -100,7 +101,7 @@ pub fn is_placeholder(json: &str) -> bool {
     }
 }
 
-/// A change of the primary key is a delete and an insert. The delete has the new key in a header.
+/// The new key in the header of a delete. Debezium sends a primary key change as delete and insert.
 pub fn new_key_of<'a>(record: &RecordRef<'a>) -> Option<&'a [u8]> {
     let mut headers = record.headers.map_while(Result::ok);
     headers.find(|it| it.key == "__debezium.newkey")?.value

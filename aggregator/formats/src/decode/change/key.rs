@@ -14,12 +14,12 @@ use crate::source::Source;
 #[derive(Clone, Debug)]
 pub struct KeyDecoder {
     connect: connect::Reader,
-    /// Set if the keys, or else the values, have schema ids.
+    /// The decoder for keys with a schema id, if the key format (by default the value's) has ids.
     by_schema: Option<Decoder>,
 }
 
 impl KeyDecoder {
-    /// `None` if the keys are declared as texts or numbers.
+    /// The decoder for a source's keys; `None` if they are declared as plain strings or numbers.
     pub fn new(source: &Source, schemas: &Schemas) -> Option<KeyDecoder> {
         if matches!(source.key_format, Some(Format::Plain(_))) {
             return None;
@@ -32,7 +32,8 @@ impl KeyDecoder {
         })
     }
 
-    /// Canonical JSON, or the bytes of any other key. Fails only if a schema must be fetched.
+    /// The key as canonical JSON if it decodes, else its bytes. Fails only if a schema must be
+    /// fetched.
     #[inline]
     pub fn identity<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, DecodeError> {
         let is_canonical = || !key.iter().any(|byte| b", \\\t\r\n".contains(byte));
@@ -56,8 +57,9 @@ impl KeyDecoder {
     }
 }
 
-/// A binary number or UUID may begin with a zero byte too. Its id is implausible or unknown, or the
-/// schema finds nothing in the bytes after it.
+/// Decodes a key with a schema id to canonical JSON. A binary number or UUID may begin with a zero
+/// byte too, so this returns `None` if the id is implausible or unknown, or the rest decodes to an
+/// empty message.
 fn of_schema(decoder: &Decoder, key: &[u8]) -> Result<Option<String>, DecodeError> {
     const EMPTY_MESSAGE_BYTES: usize = 6;
     if !matches!(split_schema_id(key), Ok((1..0x100_0000, _))) {

@@ -24,17 +24,17 @@ pub enum Dialect {
     Canal,
 }
 
-/// The content of one record.
+/// The change event in one record.
 #[derive(Debug, Default)]
 pub struct Event<'j> {
     /// The schema or database, and the table. Empty if the event does not name them.
     pub table: [Cow<'j, str>; 2],
-    /// The time at which it was sent, the time in the database, and two numbers for its place in
-    /// the database's log. 0 is unknown.
+    /// The event's sort key: the time it was sent, the time in the database, and two numbers for
+    /// its position in the database's log. 0 means unknown.
     pub order: [i64; 4],
     /// The columns of the primary key, if the event or its record's key names them.
     pub key_columns: Vec<String>,
-    /// True if the record's key belongs to the row, and not to the event or its table.
+    /// True if the record's key identifies the row, rather than the event or its table.
     pub has_row_key: bool,
     /// True for MongoDB, whose later events may be patches.
     pub is_document: bool,
@@ -49,14 +49,14 @@ pub enum RowChange<'j> {
         before: Option<Cow<'j, str>>,
         after: Cow<'j, str>,
     },
-    /// See [`patched`].
+    /// A MongoDB `updateDescription`, which [`patched`] applies.
     Patch(&'j str),
     Delete(Option<Cow<'j, str>>),
     Truncate,
 }
 
 impl<'j> Event<'j> {
-    /// `json` must be valid. The columns for which `has_type` is true keep Canal's strings.
+    /// Parses an event from valid `json`. Canal's strings stay strings in columns with `has_type`.
     pub fn read(
         dialect: Dialect,
         json: &'j str,
@@ -76,12 +76,12 @@ impl<'j> Event<'j> {
     }
 }
 
-/// The members of a JSON object, each with its name and its text.
+/// The members of a JSON object, each as its name and the JSON text of its value.
 #[derive(Debug, Default)]
 pub struct Object<'j>(pub Vec<(Cow<'j, str>, Cow<'j, str>)>);
 
 impl<'j> Object<'j> {
-    /// Any other value has no members.
+    /// Splits a JSON object into its members. Any other value gives an empty object.
     pub fn of(json: &'j str) -> Object<'j> {
         let members = children(json).filter(|_| json.trim_start().starts_with('{'));
         let members = members.into_iter().flatten();
@@ -94,7 +94,7 @@ impl<'j> Object<'j> {
         self.0.iter().any(|(known, _)| known == name)
     }
 
-    /// `None` if the member is missing or null, or was replaced.
+    /// The JSON text of a member; `None` if it is missing or null, or its value was replaced.
     pub fn get(&self, name: &str) -> Option<&'j str> {
         match self.0.iter().rfind(|(known, _)| known == name)?.1 {
             Cow::Borrowed(value) if value != "null" => Some(value),
@@ -110,7 +110,7 @@ impl<'j> Object<'j> {
         text_of(self.get(name)?)
     }
 
-    /// A positive whole number, also in quotes.
+    /// A member as a positive integer, which may be quoted.
     fn number(&self, name: &str) -> Option<i64> {
         let number = self.get(name)?.trim_matches('"').parse().ok();
         number.filter(|number| *number > 0)
@@ -120,7 +120,7 @@ impl<'j> Object<'j> {
         elements(self.get(name).unwrap_or_default())
     }
 
-    /// Replaces the chosen members by those of another object, where that has them.
+    /// Replaces the value of each member that `is_chosen` with the one in `other`, if it has one.
     pub fn take_from(&mut self, other: Object<'j>, is_chosen: impl Fn(&str) -> bool) {
         let mut others = HashMap::<_, _>::from_iter(other.0);
         for (name, value) in self.0.iter_mut().filter(|(name, _)| is_chosen(name)) {
@@ -140,20 +140,20 @@ impl<'j> Object<'j> {
         json + "}"
     }
 
-    /// The same text for all spellings and orders of the members.
+    /// The object as compact JSON with sorted members, so that equal objects give equal text.
     pub fn into_canonical(mut self) -> String {
         self.0.sort();
         compact(self.to_json().as_bytes())
     }
 }
 
-/// Any value but an array has no elements.
+/// The elements of a JSON array as text; empty for any other value.
 fn elements(json: &str) -> Vec<&str> {
     let elements = children(json).filter(|_| json.starts_with('['));
     Vec::from_iter(elements.into_iter().flatten().map(|(_, element)| element))
 }
 
-/// The content of a JSON string.
+/// The unescaped content of a JSON string; `None` for any other value.
 fn text_of(json: &str) -> Option<Cow<'_, str>> {
     Some(unescaped(json.strip_prefix('"')?.strip_suffix('"')?))
 }

@@ -17,14 +17,15 @@ const TOO_LARGE: &str = "the MongoDB update is too large to apply; set the conne
 /// Each edit of a patch copies its document. This bounds the bytes of all copies.
 const COPIED_BYTES_MAX: usize = 256 << 20;
 
-/// Extended JSON as plain JSON: numbers are numbers, and ids, times and bytes are texts.
+/// Converts Extended JSON to plain JSON. Wrapped numbers become numbers, and ids, times and bytes
+/// become strings.
 pub fn plain(extended: &str) -> Result<String, &'static str> {
     check_listable(extended.as_bytes()).map_err(|error| error.kind())?;
     let json = repaired(extended.as_bytes()).ok_or(NO_DOCUMENT)?;
     Ok(unwrapped(&compact(json.as_bytes())).into_owned())
 }
 
-/// The scanner has bounded the depth.
+/// Replaces Extended JSON wrappers recursively. The scanner has already limited the depth.
 fn unwrapped(json: &str) -> Cow<'_, str> {
     if json.starts_with('"') || !json.contains("{\"$") {
         return json.into();
@@ -69,7 +70,7 @@ fn scalar_of<'j>(wrapper: &Object<'j>) -> Option<Cow<'j, str>> {
     })
 }
 
-/// The `_id` in the only field of a record's key, which has it as a string with Extended JSON.
+/// Converts the only field of a record's key, a string of Extended JSON, to the plain `_id`.
 pub fn id_of(field: &[u8]) -> Option<String> {
     plain(&text_of(std::str::from_utf8(field).ok()?)?).ok()
 }
@@ -117,7 +118,7 @@ pub fn patched(
     Ok(document)
 }
 
-/// A name in the path is the position of an element, from 0, where the value is an array.
+/// Applies `edit` at `path` in `json`. Within an array, a path step is an index from 0.
 fn edited(json: &str, path: &[&str], edit: Edit<'_>) -> String {
     let Some((name, rest)) = path.split_first() else {
         return match edit {

@@ -39,7 +39,7 @@ pub(super) fn read_maxwell<'j>(
         ("insert" | "bootstrap-insert", Some(row)) => RowChange::Insert(row.into()),
         ("update", Some(row)) => update(row.into(), event.get("old").unwrap_or_default()),
         ("delete", Some(row)) => RowChange::Delete(Some(row.into())),
-        // These mark a bootstrap, or change a schema.
+        // Skip events that mark a bootstrap or change a schema, since they have no row.
         _ if matches!(
             kind.split_once('-'),
             Some(("bootstrap" | "table" | "database", _))
@@ -74,8 +74,8 @@ pub(super) fn read_maxwell<'j>(
     })
 }
 
-/// Maxwell's key is `{"database":…,"table":…,"pk.id":1}` or `[database, table, [{"id":1}]]`.
-/// Without a primary key, it has a new `_uuid` in each event.
+/// The primary key columns in Maxwell's key, which is `{"database":…,"table":…,"pk.id":1}` or
+/// `[database, table, [{"id":1}]]`. Without a primary key, it has a new `_uuid` in each event.
 fn columns_in_key(key: &str) -> Vec<String> {
     if let [_, _, columns] = elements(key)[..] {
         let columns = elements(columns)
@@ -128,13 +128,13 @@ fn number_columns<'j>(event: &Object<'j>) -> HashSet<Cow<'j, str>> {
         let name = words.next().unwrap_or_default().to_ascii_lowercase();
         NUMBER_TYPES.contains(&&*name) || NUMBER_CODES.contains(&json)
     };
-    // An enum has the code of an integer, so the names are better.
+    // Prefer the type names to the codes, since an enum has the same code as an integer.
     let types = event.get("mysqlType").or(event.get("sqlType"));
     let types = Object::of(types.unwrap_or_default()).0.into_iter();
     HashSet::from_iter(types.filter(|it| is_number_type(&it.1)).map(|it| it.0))
 }
 
-/// Canal writes all values as strings.
+/// Converts the columns in `numbers` to JSON numbers, since Canal writes all values as strings.
 fn with_numbers<'j>(row: &'j str, numbers: &HashSet<Cow<'_, str>>) -> Cow<'j, str> {
     let mut row = Object::of(row);
     for (name, value) in &mut row.0 {

@@ -5,18 +5,18 @@
 //! client      user time                         request           status bytes referer    extra
 //! ```
 //!
-//! `-` is NULL. A request that is no `METHOD URL PROTOCOL`, such as a TLS handshake on a plain
-//! port, leaves these three NULL, and the line counts.
+//! `-` is NULL. If the request is not `METHOD URL PROTOCOL`, as with a TLS handshake on a plain
+//! port, these three fields are NULL, but the line is still valid.
 
 use super::{Member, Token, is_printed_number, split_quoted, split_word, unescape_quoted};
 
-/// The list of all that follows the standard fields.
+/// The field that lists all values after the standard fields.
 pub(super) const EXTRA: &str = "extra";
-/// Those of them that have the form `name=value`, by name.
+/// The field that holds the extra values of the form `name=value`, by name.
 const NAMED: &str = "named";
 pub(super) const PARENTS: [&str; 2] = [EXTRA, NAMED];
 
-/// The fields in their order.
+/// The names of the standard fields, in order.
 const NAMES: [&str; 15] = [
     "host",
     "client",
@@ -50,7 +50,8 @@ pub fn split<'a>(line: &'a [u8], take: &mut impl FnMut(Member<'a>)) -> Result<()
 }
 
 fn standard_fields(line: &[u8]) -> Option<([Token<'_>; 15], &[u8])> {
-    // Clients choose the user's name, so it may have brackets, but its quotes are escaped.
+    // Find the end of the time by `] "`: a user name may contain brackets, but its quotes are
+    // escaped.
     let time_end = line.windows(3).position(|bytes| bytes == b"] \"")?;
     let (head, rest) = line.split_at(time_end);
     let time_start = head.iter().rposition(|byte| *byte == b'[')?;
@@ -62,7 +63,7 @@ fn standard_fields(line: &[u8]) -> Option<([Token<'_>; 15], &[u8])> {
     let (bytes, rest) = split_word(rest.trim_ascii_start());
     let combined = split_quoted(rest.trim_ascii_start()).and_then(|(referer, rest)| {
         let rest = rest.trim_ascii_start();
-        // Shippers cut long lines, and this is where.
+        // Accept a user agent without its closing quote, because log shippers truncate long lines.
         let (agent, rest) =
             split_quoted(rest).or_else(|| Some((rest.strip_prefix(b"\"")?, &[])))?;
         Some((text(referer), text(agent), rest))
@@ -76,7 +77,7 @@ fn standard_fields(line: &[u8]) -> Option<([Token<'_>; 15], &[u8])> {
     Some((values, rest))
 }
 
-/// The virtual host, which Apache's `vhost_combined` has, the client, its ident and its user.
+/// Parses the virtual host (only in Apache's `vhost_combined`), client, ident and user.
 fn sender(head: &[u8]) -> Option<[Token<'_>; 4]> {
     let word = |text| {
         let (word, rest) = split_word(text);
@@ -89,7 +90,8 @@ fn sender(head: &[u8]) -> Option<[Token<'_>; 4]> {
         return is_word.then(|| [Token::Null, text(client), text(ident), text(user)]);
     };
     let senders = head[..ident_at].trim_ascii_end();
-    // Behind proxies, the client may be a list of addresses. The first is the client's own.
+    // Behind proxies, the client field may be a list of addresses, of which the first is the
+    // client.
     let is_client = |text| {
         let (first, rest) = word(text);
         rest.is_empty() || first.contains(&b',') || first.starts_with(b"\"")
@@ -105,7 +107,7 @@ fn sender(head: &[u8]) -> Option<[Token<'_>; 4]> {
     Some([host, client.map_or(Token::Null, text), Token::Null, user])
 }
 
-/// Method, URL, path, query and protocol.
+/// Splits a request line into method, URL, path, query and protocol.
 fn request_parts(request: &[u8]) -> Option<[Token<'_>; 5]> {
     let (method, rest) = split_word(request);
     let is_of_method = |byte: &u8| byte.is_ascii_uppercase() || b"-_".contains(byte);
@@ -147,7 +149,8 @@ fn extra_fields<'a>(text: &'a [u8], take: &mut impl FnMut(Member<'a>)) {
     }
 }
 
-/// nginx's users put numbers into quotes too, since they may be `-` or lists.
+/// Splits off one extra value. A quoted number is read as a number, because nginx users quote
+/// variables that may also be `-` or a list.
 fn extra_value(rest: &[u8]) -> (Token<'_>, &[u8]) {
     let in_brackets = || {
         let inside = rest.strip_prefix(b"[")?;

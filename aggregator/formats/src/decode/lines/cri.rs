@@ -5,7 +5,7 @@
 //! time                           stream   message
 //! ```
 //!
-//! The runtime cuts a long line into parts. All but the last have `P` in place of `F`.
+//! The container runtime splits a long line into parts. All but the last have `P` instead of `F`.
 
 use super::{Member, Token, begins_with_iso_time};
 

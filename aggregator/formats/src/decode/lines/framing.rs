@@ -7,14 +7,14 @@ use crate::format::{Format, LineFormat};
 #[derive(Clone, Copy, Debug)]
 pub enum Framing {
     Lines,
-    /// A line break within a string does not end the row.
+    /// Like `Lines`, but a line break within a quoted string does not end the row.
     Influx,
-    /// A row has the length that precedes it, or else ends before the next header.
+    /// A row ends after its length prefix's number of bytes, or else before the next syslog header.
     Syslog,
 }
 
 impl Framing {
-    /// `None` if each value is one row.
+    /// The framing of a format. `None` if its values are not split at lines.
     pub fn of(format: &Format) -> Option<Framing> {
         match format {
             Format::Lines(LineFormat::Otlp) => None,
@@ -34,7 +34,7 @@ impl Framing {
         }
     }
 
-    /// A pattern that begins with the flag `s` reads a whole value.
+    /// The framing for a regex. `None` if it begins with the flag `s`, and so reads a whole value.
     pub fn of_pattern(pattern: &str) -> Option<Framing> {
         let flags = pattern.strip_prefix("(?").unwrap_or_default().chars();
         let mut flags = flags.take_while(char::is_ascii_alphabetic);
@@ -50,11 +50,11 @@ impl Framing {
         }
     }
 
-    /// The rows that are not blank.
+    /// Splits `value` into rows, skipping blank ones.
     pub fn rows(self, value: &[u8]) -> impl Iterator<Item = &[u8]> {
         let mut rest = value;
         let rows = std::iter::from_fn(move || {
-            // Files that were concatenated have several marks.
+            // Strip a byte order mark before every row, since concatenated files have several.
             let text = rest.strip_prefix(BYTE_ORDER_MARK).unwrap_or(rest);
             let length = match self {
                 _ if text.is_empty() => return None,
@@ -70,7 +70,7 @@ impl Framing {
     }
 }
 
-/// The bytes before the first line break.
+/// The number of bytes before the first line break.
 pub(super) fn line_length(text: &[u8]) -> usize {
     let end = text.iter().position(|byte| *byte == b'\n');
     end.unwrap_or(text.len())

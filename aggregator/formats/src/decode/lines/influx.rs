@@ -5,8 +5,8 @@
 //! measurement,tags     fields                         time
 //! ```
 //!
-//! Tags and fields have their own names, and also those of Telegraf's JSON: `tags.host` and
-//! `fields.busy`. A field wins over a tag of the same name, as in InfluxQL.
+//! Tags and fields can be read by their own names, or as in Telegraf's JSON: `tags.host` and
+//! `fields.busy`. A field takes precedence over a tag of the same name, as in InfluxQL.
 //!
 //! Escapes and errors are those of InfluxData's decoder, `line-protocol` v2. Unlike it, this one
 //! accepts NaN, the infinities and bytes that are not UTF-8.
@@ -24,7 +24,7 @@ pub(super) const PARENTS: [&str; 2] = [TAGS, FIELDS];
 const NO_FIELDS: &str = "influx: the line has no fields such as busy=12.5";
 const NO_TAG_VALUE: &str = "influx: a tag has no value";
 
-/// The signs that end a key or the value of a tag, unless a backslash precedes them.
+/// The characters that end a key or a tag value, unless a backslash precedes them.
 const NAME_SIGNS: &[u8] = b", =";
 
 pub fn split<'a>(line: &'a [u8], take: &mut impl FnMut(Member<'a>)) -> Result<(), &'static str> {
@@ -34,7 +34,8 @@ pub fn split<'a>(line: &'a [u8], take: &mut impl FnMut(Member<'a>)) -> Result<()
     }
     let measurement = Token::Text(measurement, |text| unescape_signs(text, b", "));
     take(Member::new(&b"measurement"[..], measurement));
-    // Telegraf's JSON has this name. It comes first, so that a tag `name` replaces it.
+    // Telegraf's JSON calls the measurement `name`. Emit it first, so that a tag `name` overrides
+    // it.
     take(Member::alias(&b"name"[..], measurement));
     let mut has_timestamp = false;
     let mut take_both = |parent, name: Cow<'a, [u8]>, value| {
@@ -83,8 +84,9 @@ pub fn split<'a>(line: &'a [u8], take: &mut impl FnMut(Member<'a>)) -> Result<()
     Ok(())
 }
 
-/// The length of the first point. Its strings may hold line breaks. They are skipped even if the
-/// point is malformed, and an open quote takes the rest, so that no text in them becomes a point.
+/// Returns the length of the first point, whose strings may contain line breaks. Strings are
+/// skipped even in a malformed point, and an unclosed quote extends to the end of `text`, so that
+/// their content is never read as a point.
 pub(super) fn point_length(text: &[u8]) -> usize {
     let first_line = &text[..line_length(text)];
     let mut rest = match first_line.trim_ascii_start() {
@@ -117,7 +119,7 @@ fn split_name<'a>(text: &'a [u8], signs: &[u8]) -> (&'a [u8], &'a [u8]) {
     text.split_at(end.unwrap_or(text.len()))
 }
 
-/// Returns a name, and what follows its `=`.
+/// Parses `name=`, and returns the unescaped name and the text after the `=`.
 fn key(text: &[u8]) -> Option<(Cow<'_, [u8]>, &[u8])> {
     let (name, rest) = split_name(text, NAME_SIGNS);
     let rest = rest.strip_prefix(b"=").filter(|_| !name.is_empty())?;
@@ -156,13 +158,13 @@ fn is_float(word: &[u8]) -> bool {
     parts.all(is_short_number) || parsed::<f64>(word).is_some_and(f64::is_finite)
 }
 
-/// NaN or an infinity that is written as a word.
+/// Parses NaN or an infinity that is written as a word.
 fn not_finite(word: &[u8]) -> Option<f64> {
     let unsigned = word.strip_prefix(b"+").unwrap_or(word);
     parsed(unsigned).filter(|_| word.last().is_some_and(u8::is_ascii_alphabetic))
 }
 
-/// True for digits that fit every type. Most values are such, and need not be parsed.
+/// True for 1 to 18 digits, which fit every number type. This saves parsing most values.
 #[inline]
 fn is_short_number(text: &[u8]) -> bool {
     (1..=18).contains(&text.len()) && text.iter().all(u8::is_ascii_digit)

@@ -4,8 +4,8 @@
 //! time=2026-01-01T12:00:01Z level=warn msg="slow query" seconds=1.5 cached=false retry
 //! ```
 //!
-//! A value without quotes is a number or a boolean if it looks like one, and NULL if it is empty
-//! or `null`. A key alone is true.
+//! An unquoted value is a number or a boolean if it looks like one, and NULL if it is empty or
+//! `null`. A key without `=` has the value true.
 
 use super::{Member, Token, is_printed_number, split_quoted, split_word, unescape_quoted};
 
@@ -14,7 +14,7 @@ pub fn split<'a>(line: &'a [u8], take: &mut impl FnMut(Member<'a>)) -> Result<()
     let mut rest = line;
     while !rest.is_empty() {
         let (name, value);
-        // slog quotes keys that have blanks.
+        // Go's slog quotes keys that contain spaces.
         (name, rest) = split_quoted(rest).unwrap_or_else(|| {
             let is_end = |byte: &u8| *byte == b'=' || byte.is_ascii_whitespace();
             rest.split_at(rest.iter().position(is_end).unwrap_or(rest.len()))

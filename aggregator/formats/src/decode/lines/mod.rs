@@ -1,9 +1,9 @@
 //! Formats in which a value is one line of text with named parts: Influx's line protocol, logfmt,
 //! access logs, syslog and CRI.
 //!
-//! Each format only splits a line into [`Member`]s. This file puts them into the slots of a row, or
-//! writes them as JSON. A name with dots is found by the path that spells it. Bytes that are not
-//! UTF-8 become `\xE9`, as nginx writes them, so they neither lose a record nor merge two groups.
+//! Each format only splits a line into [`Member`]s. This file stores them in the slots of a row, or
+//! writes them as JSON. The path `a.b` finds a member named `a.b`. Bytes that are not UTF-8 are
+//! escaped like `\xE9`, as in nginx, so that no record is lost and no two groups merge.
 
 mod access_log;
 mod cri;
@@ -26,22 +26,23 @@ pub use framing::Framing;
 
 pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// A part of a line.
+/// A named value in a line.
 struct Member<'a> {
-    /// The object that has it, such as `tags`; empty for the record itself.
+    /// The name of the enclosing object, such as `tags`. Empty for a top-level member.
     parent: &'static str,
     name: Cow<'a, [u8]>,
     value: Token<'a>,
-    /// True for a second name of a part. JSON has it only if the job reads it.
+    /// True if this is a second name of another member. JSON output has it only if the job reads
+    /// it.
     is_alias: bool,
 }
 
-/// A value as it is written. It is converted only if somebody reads it.
+/// A raw value from a line. It is converted only when it is read.
 #[derive(Clone, Copy)]
 enum Token<'a> {
     /// A text, and the function that resolves its escapes.
     Text(&'a [u8], fn(&[u8]) -> Vec<u8>),
-    /// A number if it is one, otherwise a text.
+    /// A number, or a text if it cannot be parsed as one.
     Number(&'a [u8]),
     /// A time such as `Jan  1 12:00:01`, and the record's timestamp, which supplies the year.
     BsdTime(&'a [u8], i64),
@@ -55,7 +56,7 @@ enum Token<'a> {
 #[derive(Clone, Debug)]
 pub struct Reader {
     format: LineFormat,
-    /// By slot: the path with dots between its steps.
+    /// The dotted path of each slot, indexed by slot.
     names: Vec<String>,
 }
 
@@ -68,7 +69,7 @@ impl Reader {
         }
     }
 
-    /// The only names at the top of a record, if the format fixes them.
+    /// All possible top-level field names. `None` if the format allows any name.
     pub fn known_names(&self) -> Option<Vec<&'static str>> {
         match self.format {
             LineFormat::AccessLog => Some(access_log::names()),
@@ -78,7 +79,7 @@ impl Reader {
         }
     }
 
-    /// True if the job reads `tags` or the like as a whole, which [`Reader::read`] cannot give.
+    /// True if the job reads a whole object such as `tags`, which [`Reader::read`] cannot produce.
     pub fn needs_json(&self, projection: &Projection) -> bool {
         let parents: &[&str] = match self.format {
             LineFormat::Influx => &influx::PARENTS,
@@ -93,7 +94,7 @@ impl Reader {
         projection.paths.iter().any(is_parent)
     }
 
-    /// Of two members with one name, the last wins.
+    /// Decodes a line into `slots`. If two members have the same name, the last one wins.
     pub fn read<'a>(
         &self,
         value: &'a [u8],
@@ -153,7 +154,7 @@ impl Reader {
             LineFormat::Logfmt => logfmt::split(line, take),
             LineFormat::AccessLog => access_log::split(line, take),
             LineFormat::Syslog => syslog::split(line, sent_ms, take),
-            // A part of a long line may end with blanks.
+            // Keep trailing spaces, since a part of a split line may end with them.
             LineFormat::Cri => cri::split(without_line_breaks(value.trim_ascii_start()), take),
             LineFormat::Otlp => Err(Fault::NotOtlp.text()),
         }
@@ -240,7 +241,7 @@ fn object(members: &IndexMap<String, String>) -> String {
     json + "}"
 }
 
-/// The bytes as text, with `\xE9` for each that is not UTF-8.
+/// Converts bytes to text, escaping each byte that is not UTF-8 like `\xE9`.
 pub fn text_of(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(bytes) {
         return Cow::Borrowed(text);
@@ -269,7 +270,7 @@ fn begins_with_iso_time(text: &[u8]) -> bool {
     text.len() >= SHAPE.len() && SHAPE.iter().zip(text).all(fits)
 }
 
-/// Splits before the first byte that `is_end` and that no backslash precedes.
+/// Splits before the first unescaped byte for which `is_end` is true.
 fn split_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     let mut at = 0;
     while let Some(byte) = text.get(at).filter(|byte| !is_end(**byte)) {
@@ -284,13 +285,13 @@ fn split_quoted(text: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((inside, rest.strip_prefix(b"\"")?))
 }
 
-/// Splits before the first blank.
+/// Splits before the first ASCII white space.
 fn split_word(text: &[u8]) -> (&[u8], &[u8]) {
     let end = text.iter().position(u8::is_ascii_whitespace);
     text.split_at(end.unwrap_or(text.len()))
 }
 
-/// Drops the backslash before each of these signs. `n`, `r` and `t` become control characters.
+/// Removes the backslash before each of `signs`. `n`, `r` and `t` become control characters.
 fn unescape_signs(text: &[u8], signs: &[u8]) -> Vec<u8> {
     let mut bytes = text.iter().copied().peekable();
     let mut unescaped = Vec::with_capacity(text.len());
@@ -307,7 +308,7 @@ fn unescape_signs(text: &[u8], signs: &[u8]) -> Vec<u8> {
     unescaped
 }
 
-/// Resolves the escapes that Go, nginx and Apache write in quotes. Other backslashes stay.
+/// Resolves the escapes that Go, nginx and Apache write in quotes. Other backslashes are kept.
 fn unescape_quoted(text: &[u8]) -> Vec<u8> {
     let hex = |digits: &[u8]| {
         let mut digits = digits.iter().map(|digit| char::from(*digit).to_digit(16));
@@ -343,7 +344,7 @@ fn unescape_quoted(text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// True for a number as programs print it. Ids such as `007` and `12e45` are none.
+/// True for a number as programs print it. False for ids such as `007` and `12e45`.
 fn is_printed_number(word: &[u8]) -> bool {
     const DIGITS_MAX: usize = 20;
     fn after_digits(text: &[u8]) -> Option<&[u8]> {

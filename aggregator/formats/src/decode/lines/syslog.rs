@@ -1,4 +1,4 @@
-//! Syslog: RFC 5424, and the older layout of RFC 3164 as senders and log files have it.
+//! Syslog: RFC 5424, and the variants of the older RFC 3164 that senders and log files use.
 //!
 //! ```text
 //! <38>1 2026-01-01T12:00:01Z web1 sshd 712 - [origin ip="192.0.2.7"] session opened
@@ -19,7 +19,7 @@ use super::{
     split_word, unescape_signs,
 };
 
-/// The structured data, by `id.name`.
+/// The field that holds the structured data, keyed by `id.name`.
 pub(super) const DATA: &str = "data";
 
 const NAMES: [&str; 9] = [
@@ -59,7 +59,8 @@ struct Message<'a> {
     text: &'a [u8],
 }
 
-/// `sent_ms` is the record's timestamp, which supplies a missing year.
+/// Passes each field of a message to `take`. The record's timestamp `sent_ms` supplies a missing
+/// year.
 pub fn split<'a>(
     line: &'a [u8],
     sent_ms: i64,
@@ -76,7 +77,7 @@ pub fn split<'a>(
         [name(&FACILITIES, it / 8), name(&SEVERITIES, it % 8), code]
     });
     let text = (message.text.strip_prefix(BYTE_ORDER_MARK)).unwrap_or(message.text);
-    // Python ends each message with NUL.
+    // Python's syslog handler ends each message with NUL.
     let text = text.strip_suffix(b"\0").unwrap_or(text);
     let values = message.header.into_iter().chain(of_priority);
     for (name, value) in NAMES.iter().zip(values.chain([Token::plain(text)])) {
@@ -92,7 +93,7 @@ pub fn split<'a>(
     Ok(())
 }
 
-/// The length of the first message. Lines without a header continue it, as in a stack trace.
+/// The length of the first message, with any following lines that have no header (a stack trace).
 pub(super) fn message_length(text: &[u8]) -> usize {
     if let Some((length, frame)) = split_length(text)
         && let Some(after) = frame.get(length..)
@@ -150,7 +151,7 @@ fn rfc_5424(text: &[u8], has_priority: bool) -> Option<Message<'_>> {
         rest = after.trim_ascii_start();
         word
     });
-    // Heroku leaves the structured data out.
+    // The structured data is optional here, because Heroku omits it.
     let after = (rest.strip_prefix(b"-")).or_else(|| after_data(rest, &mut |_, _, _| {}));
     let (data, text) = match after {
         Some([]) => (rest, &[][..]),
@@ -161,13 +162,13 @@ fn rfc_5424(text: &[u8], has_priority: bool) -> Option<Message<'_>> {
     Some(Message { header, data, text })
 }
 
-/// Passes on the id, name and value of each parameter, and returns what follows the last element.
-/// An element without parameters is true.
+/// Parses structured data, and returns the text after it. Calls `take` with the id, name and value
+/// of each parameter. An element without parameters has no name, and the value true.
 fn after_data<'a>(
     text: &'a [u8],
     take: &mut impl FnMut(&'a [u8], Option<&'a [u8]>, Token<'a>),
 ) -> Option<&'a [u8]> {
-    /// RFC 5424 allows 32. Each parameter repeats the id, so its length needs a bound.
+    /// Limits ids and names (RFC 5424 allows 32), since the id is copied for each parameter.
     const NAME_BYTES_MAX: usize = 128;
     let split_name = |text: &'a [u8]| {
         let end = text.iter().position(|byte| b" =]\"".contains(byte))?;
@@ -196,7 +197,7 @@ fn after_data<'a>(
     }
 }
 
-/// After a priority, all other parts are optional.
+/// Parses an RFC 3164 message. If it had a priority, all parts of its header are optional.
 fn rfc_3164(text: &[u8], has_priority: bool, sent_ms: i64) -> Option<Message<'_>> {
     let is_iso = begins_with_iso_time(text);
     let (time, rest) = match split_bsd_time(text) {
@@ -206,7 +207,8 @@ fn rfc_3164(text: &[u8], has_priority: bool, sent_ms: i64) -> Option<Message<'_>
         None => return None,
     };
     let rest = rest.trim_ascii_start();
-    // A local socket gets no host. An IPv6 address may end with two colons.
+    // Messages to a local socket have no host, so the first word may be the tag. A word that ends
+    // with two colons is an IPv6 address, not a tag.
     let (first, after) = split_word(rest);
     let is_tag = first.contains(&b'[') || first.ends_with(b":") && !first.ends_with(b"::");
     let (host, rest) = match is_tag || matches!(time, Token::Null) {
@@ -215,7 +217,7 @@ fn rfc_3164(text: &[u8], has_priority: bool, sent_ms: i64) -> Option<Message<'_>
     };
     let (app, pid, text) = match split_tag(rest) {
         Some(tagged) => tagged,
-        // Many other logs begin with such a time.
+        // Reject a line with neither priority nor tag: many other logs also begin with an ISO time.
         None if is_iso && !has_priority => return None,
         None => (Token::Null, Token::Null, rest),
     };
@@ -223,8 +225,8 @@ fn rfc_3164(text: &[u8], has_priority: bool, sent_ms: i64) -> Option<Message<'_>
     Some(Message { header, data, text })
 }
 
-/// Splits after `Jan  1 12:00:01`. Devices add a fraction, a year before or after the time of day,
-/// or a colon.
+/// Splits off a leading time like `Jan  1 12:00:01`. Also accepts what some devices add: a
+/// fraction, a year before or after the time of day, and a trailing colon.
 fn split_bsd_time(text: &[u8]) -> Option<(&[u8], &[u8])> {
     fn after_year(text: &[u8]) -> &[u8] {
         match split_word(text.trim_ascii_start()) {
@@ -244,7 +246,7 @@ fn split_bsd_time(text: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((time, rest.strip_prefix(b":").unwrap_or(rest)))
 }
 
-/// Splits `sshd[712]: text` and `kernel: text`.
+/// Splits `sshd[712]: text` or `kernel: text` into app, pid and text.
 fn split_tag(text: &[u8]) -> Option<(Token<'_>, Token<'_>, &[u8])> {
     let is_end = |byte: &u8| b"[:".contains(byte) || byte.is_ascii_whitespace();
     let (app, rest) = text.split_at(text.iter().position(is_end).filter(|at| *at > 0)?);
@@ -275,7 +277,7 @@ fn process(id: &[u8]) -> Token<'_> {
     }
 }
 
-/// A time of [`split_bsd_time`] in ISO-8601. It has no zone, so that `time.time_zone` applies.
+/// Converts a [`split_bsd_time`] time to ISO-8601 without a zone, so that `time.time_zone` applies.
 pub(super) fn iso_time(text: &[u8], sent_ms: i64) -> Option<String> {
     static YEARLESS: LazyLock<[Option<TimeReading>; 2]> = LazyLock::new(|| {
         ["MMM d HH:mm:ss", "MMM d HH:mm:ss.SSS"]

@@ -4,13 +4,13 @@
 //! count | so many positions | the message
 //! ```
 //!
-//! The positions lead through the nested messages of the schema to the record's own. They and
-//! their count are zigzag varints, and a count of 0 stands for the first message.
+//! The positions are the index path through the schema's nested messages to the record's message
+//! type. They and their count are zigzag varints, and a count of 0 stands for the first message.
 //!
 //! A field that the record lacks has its declared default. Without one, it is NULL if Protobuf
-//! tracks its presence, and zero or empty otherwise. A name that the writer's message lacks has the
-//! number that the subject's newest version with that name gives it. Recursion follows the
-//! projection, so a record cannot deepen it.
+//! tracks its presence, and zero or empty otherwise. If the writer's message lacks a name, its
+//! field number comes from the newest version of the subject that has the name. The recursion depth
+//! depends on the projection, not on the record.
 
 mod show;
 mod wire;
@@ -25,7 +25,7 @@ use crate::schema::protobuf::hides_map_entries;
 pub(super) use show::to_json;
 use wire::{Entries, Raw, Scalar, declared_default, wire_type};
 
-/// The most messages of one schema that stay compiled.
+/// The most compiled message types that are cached for one schema.
 const MESSAGES_MAX: usize = 64;
 
 /// Reads the values of one schema for one projection.
@@ -35,10 +35,10 @@ pub struct Reader {
     versions: Arc<[FileDescriptor]>,
     /// The slots whose declared type is an integer.
     integers: Vec<usize>,
-    /// The messages so far, each with its encoded positions.
+    /// The message types compiled so far, each keyed by its encoded index path.
     messages: Vec<(Box<[u8]>, Target)>,
-    /// For each node, how often the current record has had it. A message may come in several
-    /// parts, and the elements of a list need not be neighbours.
+    /// For each node, the number of its occurrences in the current record. A message may be encoded
+    /// in several parts, and the elements of a list need not be adjacent.
     counts: Vec<u32>,
 }
 
@@ -68,7 +68,7 @@ struct Member {
     number: u64,
     /// The numbers of the fields in the same `oneof`.
     rivals: Vec<u64>,
-    /// The wire type of a field that is zero when it is missing.
+    /// The field's wire type if it has implicit presence, so that it is zero when missing.
     implicit: Option<u64>,
     default: Option<Field<'static>>,
     target: Target,
@@ -90,7 +90,7 @@ impl Reader {
         }
     }
 
-    /// `None` if the payload does not fit the schema.
+    /// Decodes `payload` into `slots`. `None` if it does not fit the schema.
     pub fn read<'a>(
         &mut self,
         payload: &'a [u8],
@@ -130,7 +130,7 @@ impl Reader {
     }
 }
 
-/// Returns the message that a payload names, and the bytes of the message.
+/// Resolves the index path at the start of `payload`. Returns the message type and the rest.
 fn find_message<'a>(
     file: &FileDescriptor,
     payload: &'a [u8],
@@ -147,7 +147,8 @@ fn find_message<'a>(
             .child_messages()
             .filter(|child| !child.is_map_entry())
             .nth(position);
-        // A position that only one way of counting can give is that way's.
+        // Clients differ in whether they count hidden map entry messages. Try the counting that is
+        // expected for this schema, and fall back to the other if it finds no message.
         message = match hides_map_entries(file) {
             true => among_declared.or(among_all),
             false => among_all.or(among_declared),
@@ -156,8 +157,8 @@ fn find_message<'a>(
     Some((message, input.0))
 }
 
-/// The field of the writer's message that has the number of a reader's field, or else the reader's.
-/// `None` if the two cannot be read as each other.
+/// Returns the writer's field with the same number as `of_reader`, or `of_reader` if there is none.
+/// `None` if their wire types differ.
 fn as_written(message: &MessageDescriptor, of_reader: FieldDescriptor) -> Option<FieldDescriptor> {
     let Some(written) = message.get_field(of_reader.number()) else {
         return Some(of_reader);
@@ -219,7 +220,7 @@ impl Compiler<'_> {
         Target { node, shape }
     }
 
-    /// As in Flink, an integer column takes the number of an enum's constant.
+    /// The kind to decode a node as. As in Flink, an integer column reads an enum as its number.
     fn as_declared(&self, kind: Kind, node: usize) -> Kind {
         match (kind, self.nodes[node].slot) {
             (Kind::Enum(_), Some(slot)) if self.integers.contains(&slot) => Kind::Int32,
@@ -230,7 +231,8 @@ impl Compiler<'_> {
     fn single(&self, kind: Kind, node: usize) -> Target {
         let (paths, kind) = (&self.nodes[node], self.as_declared(kind, node));
         let shape = match (Scalar::of(kind.clone(), self.versions.first()), kind) {
-            // A path such as `created.seconds` looks into a well-known message.
+            // Read a well-known type as a plain message for a path into it, such as
+            // `created.seconds`.
             (_, Kind::Message(message)) if paths.slot.is_none() => self.members(&message, node),
             (Ok(Scalar::Timestamp), _) if paths.is_only_time => Shape::Scalar(Scalar::EventTime),
             (Ok(scalar), _) => Shape::Scalar(scalar),

@@ -1,4 +1,4 @@
-//! A whole Protobuf message as JSON, with the values that expressions see.
+//! Converts a whole Protobuf message to JSON, with the values that expressions read.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,9 @@ use super::{as_written, find_message, in_version};
 use crate::decode::JSON_DEPTH_MAX;
 use crate::decode::binary::Input;
 
-/// `None` if the payload does not fit the schema, or if the text grows past `bytes_max`. With
-/// a `reader`, the fields have its names, and those that it adds.
+/// Converts `payload` to JSON. `None` if it does not fit the schema, or if the text exceeds
+/// `bytes_max`. With a `reader` schema, the output uses its field names and includes the fields
+/// that it adds.
 pub(in crate::decode) fn to_json(
     file: &FileDescriptor,
     reader: Option<&FileDescriptor>,

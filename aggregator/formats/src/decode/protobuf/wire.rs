@@ -1,4 +1,4 @@
-//! Protobuf's encoding, and the types that are single values to an expression.
+//! Protobuf's wire format, and the types that expressions read as scalars.
 
 use std::borrow::Cow;
 
@@ -22,12 +22,12 @@ pub enum Raw<'a> {
     Varint(u64),
     Fixed32(u32),
     Fixed64(u64),
-    /// Bytes that followed their length, or the inside of a group.
+    /// The content of a length-delimited field or of a group.
     Bytes(&'a [u8]),
 }
 
 impl<'a> Raw<'a> {
-    /// Reads a field with its number.
+    /// Reads the next field, and returns its number and its value.
     #[inline(always)]
     pub fn field(input: &mut Input<'a>) -> Option<(u64, Raw<'a>)> {
         let tag = input.varint().filter(|tag| tag >> 3 != 0)?;
@@ -56,7 +56,7 @@ impl<'a> Raw<'a> {
         })
     }
 
-    /// The value that writers leave out.
+    /// The zero value of a wire type, which writers omit.
     pub fn zero(wire_type: u64) -> Raw<'static> {
         match wire_type {
             VARINT => Raw::Varint(0),
@@ -80,7 +80,8 @@ impl<'a> Raw<'a> {
         }
     }
 
-    /// The fields 1 to `N` of a message, which have these wire types.
+    /// Reads the fields 1 to `N` of a message. A missing field is the zero of its `wire_types`
+    /// entry.
     #[inline]
     pub fn members<const N: usize>(self, wire_types: [u64; N]) -> Option<[Raw<'a>; N]> {
         let mut members = wire_types.map(Raw::zero);
@@ -94,7 +95,7 @@ impl<'a> Raw<'a> {
         Some(members)
     }
 
-    /// Passes on the elements that one occurrence of a repeated field has. Numbers may be packed.
+    /// Calls `take` with each element in one occurrence of a repeated field, which may be packed.
     pub fn elements(
         self,
         wire_type: u64,
@@ -122,7 +123,7 @@ pub(super) fn wire_type(kind: &Kind) -> u64 {
     kind.wire_type() as u64
 }
 
-/// Returns the inside of a group whose start was read, and the bytes after its end.
+/// Reads a group after its start tag. Returns its content, and the input after its end tag.
 #[cold]
 fn group(mut input: Input<'_>) -> Option<(&[u8], Input<'_>)> {
     let (start, mut depth) = (input.0, 1);
@@ -141,12 +142,12 @@ fn group(mut input: Input<'_>) -> Option<(&[u8], Input<'_>)> {
 #[derive(Debug)]
 pub enum Scalar {
     Plain(Kind),
-    /// An enum as the reader declares it, and then as the writer does.
+    /// The enum type in the reader's schema and in the writer's, in that order.
     Enum([EnumDescriptor; 2]),
-    /// `Int64Value` and its like.
+    /// A wrapper type such as `Int64Value`.
     Wrapper(Kind),
     Timestamp,
-    /// A timestamp that is only an event time, so its milliseconds suffice.
+    /// A timestamp that is read only as the event time, so it is decoded to milliseconds.
     EventTime,
     Duration,
     Date,
@@ -156,7 +157,7 @@ pub enum Scalar {
 }
 
 impl Scalar {
-    /// `Err` has a message that is no single value.
+    /// The scalar type for `kind`. Returns `Err` with the message type if that is not a scalar.
     pub fn of(kind: Kind, reader: Option<&FileDescriptor>) -> Result<Scalar, MessageDescriptor> {
         if let (Kind::Enum(written), Some(reader)) = (&kind, reader)
             && let Some(newest) = reader.parent_pool().get_enum_by_name(written.full_name())
@@ -179,7 +180,7 @@ impl Scalar {
         })
     }
 
-    /// `None` if the value has another wire type, or is malformed.
+    /// Decodes a value of this type. `None` if it has another wire type, or is malformed.
     #[inline]
     pub fn read<'a>(&self, raw: Raw<'a>) -> Option<Field<'a>> {
         Some(match self {
@@ -264,13 +265,13 @@ pub(super) fn declared_default(field: &FieldDescriptor, kind: &Kind) -> Option<F
     plain(kind, raw).map(Field::into_owned)
 }
 
-/// A number without a name is text as well, so that comparisons with names still work.
+/// The name of an enum value, or else its number as text, so that it can be compared with names.
 fn symbol(values: &EnumDescriptor, number: i32) -> Field<'static> {
     let known = values.get_value(number);
     owned_text(known.map_or_else(|| number.to_string(), |value| value.name().to_owned()))
 }
 
-/// The entries of a map field.
+/// The key and value types of a map field.
 #[derive(Debug)]
 pub(super) struct Entries {
     key: Kind,
@@ -288,7 +289,7 @@ impl Entries {
         })
     }
 
-    /// Keys are text, as in Protobuf's JSON.
+    /// Decodes a map entry into its key and value. The key becomes text, as in Protobuf's JSON.
     pub fn read<'a>(&self, entry: Raw<'a>) -> Option<(Cow<'a, str>, Raw<'a>)> {
         let [key, value] = entry.members([wire_type(&self.key), wire_type(&self.value)])?;
         match plain(&self.key, key)? {

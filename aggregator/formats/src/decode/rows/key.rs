@@ -1,10 +1,10 @@
 //! `key_format`: reads the key of a record.
 //!
-//! A key with a single field is that field's value, so that `{"id":7}`, `"7"` and the eight bytes
-//! of a long all find the row 7. A key with several fields is its JSON text, without white space.
+//! A key with a single field is read as that field's value, so that `{"id":7}`, `"7"` and the eight
+//! bytes of a long all match the row with key 7. A key with several fields is read as its JSON
+//! text, without white space.
 //!
-//! A join needs no `key_format`: the encodings of Kafka's usual serializers tell themselves
-//! apart.
+//! A join needs no `key_format`, because the encodings of Kafka's usual serializers are detected.
 
 use std::borrow::Cow;
 
@@ -23,14 +23,14 @@ use crate::source::Source;
 #[derive(Clone, Debug)]
 pub struct KeyReader {
     encoding: Encoding,
-    /// Reads the member `v`.
+    /// Reads the member `v` of `{"v":…}`, in which a JSON scalar is wrapped to decode it.
     scalar: Projection,
 }
 
 #[derive(Clone, Debug)]
 enum Encoding {
     Declared(Box<Decoder>),
-    /// JSON, a value with a schema id, a big-endian integer, or else a text.
+    /// Detected for each key: JSON, a value with a schema id, a big-endian integer, or else text.
     Detected(Box<KeyDecoder>, Schemas),
 }
 
@@ -40,9 +40,10 @@ impl KeyReader {
         KeyReader::of(Encoding::Declared(Box::new(decoder)))
     }
 
-    /// For a source without `key_format`.
+    /// Creates a reader that detects the encoding of each key, for a source without `key_format`.
     pub fn detecting(source: &Source, schemas: &Schemas) -> Option<KeyReader> {
-        // The schema decides how a key with its id is read, whatever the format of the values.
+        // `Avro` here covers any key with a schema id: its schema decides how it is read, whatever
+        // the format of the values.
         let with_ids = Source {
             key_format: Some(Format::Avro),
             ..source.clone()
@@ -57,7 +58,7 @@ impl KeyReader {
         KeyReader { encoding, scalar }
     }
 
-    /// The key as expressions see it.
+    /// Decodes a key into the value that expressions read.
     pub fn value(&self, key: Option<&[u8]>) -> Result<Value<'static>, Unread> {
         let Some(key) = key else {
             return Ok(Value::Null);
@@ -83,7 +84,7 @@ impl KeyReader {
         Ok(field.map_or(Value::Null, |json| self.of_json(json)))
     }
 
-    /// `None` for a key that is not encoded.
+    /// Converts a key to JSON. `None` if it is detected as plain text or bytes.
     fn json<'a>(&self, key: &'a [u8]) -> Result<Option<Cow<'a, str>>, Unread> {
         let decoder = match &self.encoding {
             Encoding::Declared(decoder) => decoder,
@@ -125,7 +126,7 @@ impl KeyReader {
     }
 }
 
-/// The JSON of a key whose encoding is not declared, unless it is plain text or bytes.
+/// Detects the encoding of a key and converts it to JSON. `None` for plain text or bytes.
 fn detected(
     decoder: &KeyDecoder,
     schemas: &Schemas,
@@ -134,7 +135,8 @@ fn detected(
     let is_json = |text: &&str| {
         text.starts_with(['{', '"']) && serde_json::from_str::<IgnoredAny>(text).is_ok()
     };
-    // The first bytes of a long may look like the id of any schema.
+    // A long may begin like a schema id. Read eight bytes as a long if that schema is not for these
+    // keys.
     let is_long = || {
         key.len() == size_of::<i64>()
             && split_schema_id(key).is_ok_and(|(id, _)| schemas.is_of_other_records(id))

@@ -1,5 +1,5 @@
-//! Turns a source record into the rows that a job evaluates: the settings of a source beside its
-//! `format`.
+//! Turns a source record into the rows that a job evaluates, by applying the source's settings
+//! other than `format`.
 
 mod key;
 mod unnest;
@@ -20,8 +20,8 @@ use unnest::Unnest;
 
 /// The most rows of one record.
 pub const ROWS_MAX: usize = 1 << 17;
-/// The most bytes in the rows of one record. Each row repeats what surrounds its element, and the
-/// record's key and headers.
+/// The most bytes in all rows of one record. Each row repeats the members around its list element,
+/// and the record's key and headers.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 const TOO_MANY_ROWS: &str = Fault::TooManyRows.text();
 
@@ -37,8 +37,8 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Also returns the decoder of the rows. All expressions over the input must have been compiled
-    /// into `projection`.
+    /// Returns the reader for `source` and the decoder for its rows. All expressions over the input
+    /// must have been compiled into `projection`.
     pub fn new(source: &Source, projection: Projection, schemas: &Schemas) -> (Rows, Decoder) {
         let unnest = (!source.unnest.is_empty()).then(|| Unnest::new(source, &projection, schemas));
         let format = unnest.as_ref().map_or(&source.format, |_| &Format::Json);
@@ -55,7 +55,7 @@ impl Rows {
         (rows, Decoder::new(format, projection, schemas))
     }
 
-    /// For a source without further settings.
+    /// Creates the reader for a source that has no settings other than its format.
     pub fn of_format(format: &Format) -> Rows {
         Rows {
             framing: Framing::of(format),
@@ -64,7 +64,7 @@ impl Rows {
         }
     }
 
-    /// Has keys decoded, also without a `key_format`.
+    /// Enables key decoding. Without a `key_format`, the encoding of each key is detected.
     pub fn decode_keys(&mut self, source: &Source, schemas: &Schemas) {
         if self.key.is_none() {
             self.key = KeyReader::detecting(source, schemas);
@@ -82,7 +82,7 @@ impl Rows {
         self.unnests() || self.framing.is_some() || self.is_otlp
     }
 
-    /// See `Plan::split_with_keys`.
+    /// Splits a record into rows, and returns their own keys if any. See `Plan::split_with_keys`.
     pub fn split<'a>(&self, record: &RecordRef<'a>) -> (Split<'a>, RowKeys) {
         let (split, keys) = self.split_value(record.value, record.timestamp);
         let Split::Rows(rows) = &split else {
@@ -119,7 +119,7 @@ impl Rows {
         (split, Vec::new())
     }
 
-    /// Gives a row what the decoder does not: the record's headers and its key.
+    /// Prepares `row` for a record by setting its headers and key, which the decoder does not set.
     #[inline]
     pub fn begin<'a>(
         &self,
@@ -136,7 +136,7 @@ impl Rows {
         Ok(())
     }
 
-    /// Decodes the rows of a record again, and passes on those that can be decoded.
+    /// Decodes the rows of a record again, and calls `visit` for each one that can be decoded.
     pub fn visit(
         &self,
         decoder: &Decoder,
@@ -190,7 +190,7 @@ impl From<DecodeError> for Unread {
     }
 }
 
-/// Any value of a format as valid JSON.
+/// Converts a value in the decoder's format to valid JSON. It need not be an object.
 fn json_of<'a>(decoder: &Decoder, bytes: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
     let record = RecordInput {
         value: Some(bytes),

@@ -1,15 +1,15 @@
 //! `unnest`: makes a row of each element of a list.
 //!
-//! A row is a JSON object with the members of the element, and those of the objects around it that
-//! the element lacks. So everything that works on a record works on a row.
+//! A row is a JSON object with the members of the element, plus those members of the enclosing
+//! objects that the element lacks. So a row can be processed like any record.
 //!
 //! ```text
 //! unnest: a.b   {"x":1,"a":[{"y":2,"b":[{"z":3},{"x":4}]}]}  ->  {"x":1,"y":2,"z":3} {"y":2,"x":4}
 //! ```
 //!
-//! The name of a list means its current element, so `a.y` and `b.z` work too. A row has such a
-//! member only if the job reads it, or if the element is no object. A single value in the place of
-//! a list counts as its only element.
+//! The name of a list refers to its current element, so `a.y` and `b.z` work too. A row has such a
+//! member only if the job reads it, or if the element is not an object. A single value in place of
+//! a list is treated as its only element.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -26,7 +26,7 @@ use crate::decode::{
 };
 use crate::source::Source;
 
-/// Up to so many names are compared with each other, instead of being hashed.
+/// Up to this many names are checked for duplicates pairwise, instead of with a hash set.
 const COMPARED_NAMES_MAX: usize = 24;
 
 #[derive(Clone, Debug)]
@@ -38,16 +38,17 @@ pub struct Unnest {
 #[derive(Clone, Debug)]
 struct Step {
     name: String,
-    /// The name as it stands between the quotes in JSON.
+    /// The name with JSON escapes, without quotes.
     escaped: String,
     /// True if the job reads a path that begins with the name.
     is_read: bool,
 }
 
-/// An element on the way to a row.
+/// One level of the walk: the record, or the current element of a list.
 struct Level<'t> {
     text: &'t str,
-    /// The positions in [`Walk::members`], without the next list. `None` if it is no object.
+    /// Its members' range in [`Walk::members`], without the next list. `None` if it is not an
+    /// object.
     members: Option<Range<usize>>,
 }
 
@@ -56,9 +57,9 @@ struct Walk<'t> {
     steps: &'t [Step],
     /// The record, and then the current element of each list.
     levels: Vec<Level<'t>>,
-    /// The name and the text of each.
+    /// The name and the JSON text of each member of all `levels`.
     members: Vec<(&'t str, &'t str)>,
-    /// Memory for the members of a row.
+    /// A reused buffer for the members of a row.
     row: Vec<(&'t str, Cow<'t, str>)>,
     rows: Values<'static>,
     bytes: usize,
@@ -79,7 +80,7 @@ impl Unnest {
                     .any(|path| path.first() == Some(&first)),
             }
         };
-        // Some formats have a second name for a field, but only if it is read.
+        // Project the list's path, since some formats output a field's alias only if it is read.
         let mut of_list = projection.of_same_planner();
         of_list.slot(&Vec::from_iter(
             source.unnest.iter().cloned().map(PathStep::Field),
@@ -135,18 +136,18 @@ impl Unnest {
             bytes: 0,
         };
         walk.enter(record)?;
-        // These bytes make the last row as fast to decode as the others.
+        // Pad the buffer for the decoder's lookahead, so that the last row takes the fast path too.
         walk.rows.bytes.to_mut().extend([0; LOOKAHEAD_BYTES]);
         Ok(walk.rows)
     }
 }
 
 impl<'t> Walk<'t> {
-    /// Makes the rows of an element.
+    /// Writes the rows for `element`, recursing into its nested lists.
     fn enter(&mut self, element: Part<'_, 't>) -> Result<(), Unread> {
         let (depth, first, text) = (self.levels.len(), self.members.len(), element.text());
         let list = self.list_in(element);
-        // The list is no member of the rows, also if the object has it twice.
+        // Exclude the list from the members of the rows, even if its name occurs twice.
         let list_name = list.map(|(list, _)| list.name());
         let members = text.starts_with('{').then(|| {
             let all = element.children().map(|it| (it.name(), it.text()));
@@ -160,7 +161,8 @@ impl<'t> Walk<'t> {
             (Some(step), None) if depth == 0 => {
                 return Err(format!("unnest: the record has no field '{}'", step.name).into());
             }
-            // Senders leave out the inner lists that are empty, or that are of another kind.
+            // A missing inner list yields no rows: senders omit lists that are empty or of another
+            // kind.
             (Some(_), None) => {}
             (Some(_), Some((list, skipped))) => {
                 self.levels.extend((0..skipped).map(|_| Level {
@@ -179,8 +181,8 @@ impl<'t> Walk<'t> {
         Ok(())
     }
 
-    /// The member that the next step names. If there is none, a key with dots may stand for this
-    /// step and some more; their number is returned too.
+    /// Finds the list that the next step names in `element`. Falls back to a dotted key that spans
+    /// several steps. Also returns the number of extra steps that the key spans.
     fn list_in<'o>(&self, element: Part<'o, 't>) -> Option<(Part<'o, 't>, usize)> {
         let mut steps = self.steps.iter().skip(self.levels.len());
         let mut key = Cow::from(&steps.next()?.escaped);
@@ -208,7 +210,7 @@ impl<'t> Walk<'t> {
             }
             members.extend(self.members_of(level).map(|(name, it)| (name, it.into())));
         }
-        // Members that others hide count too, since they take time.
+        // Count shadowed members towards the limit too, since they cost time to process.
         let sizes = members.iter().map(|(name, it)| name.len() + it.len() + 4);
         self.bytes += sizes.sum::<usize>();
         if self.rows.places.len() >= ROWS_MAX || self.bytes > BYTES_MAX {
@@ -222,7 +224,8 @@ impl<'t> Walk<'t> {
         Ok(())
     }
 
-    /// The current element of a list, in which the next list is its current element too.
+    /// The JSON of the current element at `depth`, with its next list replaced by that list's
+    /// current element.
     fn element(&self, depth: usize) -> Cow<'t, str> {
         let level = &self.levels[depth];
         let Some(next) = self.steps.get(depth).filter(|_| level.members.is_some()) else {

@@ -8,8 +8,8 @@ use super::{Field, Schema, Type, TypeId};
 use crate::schema::SchemaError;
 
 impl Schema {
-    /// Fails if no reader could use a default. This is for new schemas: data that was written with
-    /// such a schema stays readable, and so do the schemas that this one refers to.
+    /// Fails if a field's default is not of its type. Call this only for new schemas, so that
+    /// existing data with such a schema stays readable. Referenced schemas are not checked.
     pub fn check_defaults(&self) -> Result<(), SchemaError> {
         let mut check = Check {
             schema: self,
@@ -37,10 +37,11 @@ impl Schema {
     }
 }
 
-/// Recursion follows the JSON text, whose depth serde_json bounds.
+/// Checks defaults against types. Its recursion is bounded by serde_json's depth limit.
 struct Check<'s> {
     schema: &'s Schema,
-    /// The outcome by value and type. Without it, unions of records would take exponential time.
+    /// Cached results by value and type. Without them, unions of records would take exponential
+    /// time.
     known: HashMap<(*const Json, TypeId), bool>,
 }
 

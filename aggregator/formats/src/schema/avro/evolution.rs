@@ -1,7 +1,7 @@
-//! Schema resolution: what the other versions of a subject say about the fields of a writer schema.
+//! Schema resolution: resolves a writer schema's fields against the other versions of its subject.
 //!
-//! A name that the writer lacks means what the newest version with that name declares: a field of
-//! the writer, by an alias, or else its default.
+//! A name that the writer lacks is resolved by the newest version that has it: to a writer's field
+//! if an alias matches, and otherwise to its default.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 use super::{Field, Name, Schema, Type, TypeId};
 
-/// Bounds the encoding of a default, and the nesting of defaults that use other defaults.
+/// Limits on the encoded size of a default, and on the nesting of defaults that use other defaults.
 const DEFAULT_BYTES_MAX: usize = 64 << 10;
 const DEFAULT_VALUES_MAX: usize = 4096;
 const DEPTH_MAX: usize = 64;
@@ -32,7 +32,7 @@ pub enum Origin {
 }
 
 impl Schema {
-    /// `versions` are those of the schema's subject, the latest first.
+    /// Resolves this writer schema against the `versions` of its subject, the latest first.
     pub(crate) fn with_readers(mut self, versions: &[Arc<Schema>]) -> Schema {
         for (at, (written, _)) in self.types.iter().enumerate() {
             let Type::Record { name, fields } = written else {
@@ -64,7 +64,8 @@ impl Schema {
         self.reader_fields.get(&record).map_or(&[], Vec::as_slice)
     }
 
-    /// The fields of the record that reads one of this name. The namespace may have changed.
+    /// The fields of this schema's record that matches the writer's record `written`. A match by
+    /// full name or alias is preferred to one in another namespace.
     fn fields_of(&self, written: &Name, is_root: bool) -> &[Field] {
         let records = self.types.iter().enumerate().filter_map(|(at, it)| {
             let Type::Record { name, fields } = &it.0 else {
@@ -79,13 +80,13 @@ impl Schema {
         records.max_by_key(|it| it.0).map_or(&[], |it| it.1)
     }
 
-    /// `None` if the value is not of the type, or is too large.
+    /// Appends a default to `out` as Avro. `None` if it is not of the type, or is too large.
     fn encode(&self, value: &Json, id: TypeId, depth: usize, out: &mut Encoded) -> Option<()> {
         out.values += 1;
         let is_small = out.bytes.len() <= DEFAULT_BYTES_MAX && out.values <= DEFAULT_VALUES_MAX;
         (is_small && depth <= DEPTH_MAX).then_some(())?;
         let double = || value.as_f64().or_else(|| value.as_str()?.parse().ok());
-        // Each character of such a default stands for a byte.
+        // In the default of `bytes` or `fixed`, each character stands for one byte.
         let bytes = || Option::from_iter(value.as_str()?.chars().map(|it| u8::try_from(it).ok()));
         match self.get(id) {
             Type::Null => value.as_null()?,

@@ -1,9 +1,9 @@
 //! Avro schemas, by the specification 1.12.
 //!
-//! The types of a schema lie in one list and name each other by [`TypeId`]. A named type has one id
-//! however often it is used, so a recursive type is a cycle: code that walks types needs a bound.
-//! Defaults are kept as written. A logical type that is unknown or invalid leaves the underlying
-//! type, as the specification demands.
+//! The types of a schema are stored in one list and refer to each other by [`TypeId`]. A named type
+//! has one id however often it is used, so a recursive type is a cycle, and code that walks types
+//! needs a depth limit. Defaults are kept as written. An unknown or invalid logical type falls back
+//! to the underlying type, as the specification requires.
 
 mod defaults;
 mod evolution;
@@ -15,7 +15,8 @@ use serde_json::{Map, Value as Json};
 use super::{Reference, SchemaError};
 pub(crate) use evolution::{Origin, ReaderField};
 
-/// The longest full name. A namespace is written once, but is part of every name within it.
+/// The most bytes in a full name. A namespace is written once, but copied into every name within
+/// it.
 const NAME_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Debug)]
@@ -24,7 +25,7 @@ pub struct Schema {
     root: TypeId,
     /// The types before this position come from references.
     own_from: usize,
-    /// By record; see [`Schema::with_readers`].
+    /// The reader fields that each record type lacks; see [`Schema::with_readers`].
     reader_fields: HashMap<TypeId, Vec<ReaderField>>,
 }
 
@@ -100,7 +101,7 @@ pub enum TimeUnit {
 }
 
 impl Schema {
-    /// Each of the `references` must stand after those that it needs, and may come twice.
+    /// Parses a schema. Each of `references` must come after its dependencies, and may be repeated.
     pub fn parse(text: &str, references: &[Reference]) -> Result<Schema, SchemaError> {
         let mut parser = Parser::default();
         let mut seen = HashSet::new();
@@ -123,7 +124,7 @@ impl Schema {
         self.root
     }
 
-    /// The id must come from this schema.
+    /// Returns the type with this id, which must come from this schema.
     pub fn get(&self, id: TypeId) -> &Type {
         &self.types[id.0].0
     }
@@ -184,7 +185,7 @@ impl Name {
 
 type Object = Map<String, Json>;
 
-/// Recursion follows the JSON text, whose depth serde_json bounds.
+/// Parses schema JSON. Its recursion is bounded by serde_json's depth limit.
 #[derive(Default)]
 struct Parser {
     types: Vec<(Type, Option<Logical>)>,
@@ -239,7 +240,7 @@ impl Parser {
 
     fn record(&mut self, object: &Object, namespace: &str) -> Result<TypeId, SchemaError> {
         let name = name_of(object, namespace)?;
-        // The record is known before its fields are, since they may refer to it.
+        // Register the record before parsing its fields, since they may refer to it.
         self.name_next(&name)?;
         let id = self.add(
             Type::Record {
@@ -295,7 +296,8 @@ impl Parser {
         found.ok_or_else(|| SchemaError(format!("the type {name} is not defined")))
     }
 
-    /// Names the type that is added next. Some clients write out a type that they also refer to.
+    /// Registers the name of the type that is added next. It may redefine a type from a reference,
+    /// because some clients both inline a type and refer to it.
     fn name_next(&mut self, name: &Name) -> Result<(), SchemaError> {
         match self
             .named
@@ -358,7 +360,7 @@ fn logical_of(object: &Object, underlying: &Type) -> Option<Logical> {
     })
 }
 
-/// Kafka Connect's converter names Debezium's types in `connect.name`.
+/// The logical type for a Debezium time type, which Kafka Connect names in `connect.name`.
 fn of_debezium(object: &Object, underlying: &Type) -> Option<Logical> {
     use TimeUnit::*;
     let name = object.get("connect.name")?.as_str()?;
@@ -404,7 +406,7 @@ fn qualified(name: &str, namespace: &str) -> Result<String, SchemaError> {
     })
 }
 
-/// Takes letters of all alphabets, as Java's parser does.
+/// Validates a name. Like Java's parser, it accepts letters of all alphabets.
 fn check_name(name: &str) -> Result<(), SchemaError> {
     let begins_well = name.starts_with(|first: char| first.is_alphabetic() || first == '_');
     if begins_well

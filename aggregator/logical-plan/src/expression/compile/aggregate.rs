@@ -25,7 +25,7 @@ use crate::expression::naming::orders_numbers;
 use crate::expression::scalar::is_value_of_subquery;
 use crate::expression::{Expression, Node, Scalar, StaticType, TimeForm};
 
-/// The aggregate functions by name. `count(DISTINCT x)` is told from `count(x)` by its argument.
+/// The aggregate functions by name. `count(DISTINCT x)` shares the entry of `count(x)`.
 const AGGREGATES: &[(&str, Arguments)] = &[
     ("count", Arguments::One(AggregateFunction::Count)),
     ("count_if", Arguments::Condition),
@@ -128,7 +128,7 @@ enum Arguments {
     Condition,
     /// `f(x, y)`, or `f(x, y, limit)` for a list in this order.
     Two(AggregateFunction, Order),
-    /// `f(x, k)`: the name of `k`, the most that it may be, and the function for it.
+    /// `f(x, k)`, with the name of `k`, its maximum, and a constructor that takes `k`.
     Limited(&'static str, u32, fn(u32) -> AggregateFunction),
     /// `f(x, p)`, with `p` from 0 to 1.
     Share(fn(Share) -> AggregateFunction),
@@ -140,7 +140,7 @@ enum Arguments {
     Element,
     /// `json_objectagg(key VALUE x)`, whose arguments `respell` has separated by a comma.
     Member,
-    /// `f(x, series, …, start => time)`, in which only `x` is needed.
+    /// `f(x, series, …, start => time)`, in which only `x` is required.
     Counter(AggregateFunction),
     /// `f(x)` of whole numbers
     Bits(MultisetFunction),
@@ -199,9 +199,9 @@ pub struct AggregateCall {
     pub function: AggregateFunction,
     /// `None` only for `count(*)`.
     pub argument: Option<Expression>,
-    /// The second argument of `min_by` and `max_by`, or the key of `json_objectagg`. That of `min`
-    /// and `max` is explained in [`streamgauge_aggregates::accumulator::extreme`], and that of
-    /// `increase` and `rate` in [`streamgauge_aggregates::accumulator::counter`].
+    /// The second argument of `min_by` and `max_by`, or the key of `json_objectagg`. For its use by
+    /// `min` and `max`, see [`streamgauge_aggregates::accumulator::extreme`]. For `increase` and
+    /// `rate`, see [`streamgauge_aggregates::accumulator::counter`].
     pub by: Option<Expression>,
     /// The canonical SQL text.
     pub text: String,
@@ -248,8 +248,9 @@ fn find(name: &str) -> Option<&'static (&'static str, Arguments)> {
         .find(|(known, _)| name.eq_ignore_ascii_case(known))
 }
 
-/// Tells an aggregate from an expression over other result columns. An unknown function counts as
-/// an aggregate, so that [`compile_aggregate`] refuses it with the names that it may be.
+/// True for an aggregate call, false for an expression over other result columns. An unknown
+/// function counts as an aggregate, so that [`compile_aggregate`] rejects it and suggests a similar
+/// name.
 pub fn is_aggregate_call(text: &str) -> Result<bool, CompileError> {
     parse(text).map(|parsed| is_call_of_aggregate(&parsed))
 }
@@ -465,7 +466,8 @@ pub(super) fn compile_call(
     let mut expression = |argument: &Expr, is_by: bool| -> Result<Expression, CompileError> {
         let (node, static_type) = match function {
             AggregateFunction::Combined(how) if is_by || how.is_text() => {
-                // A key and a part of `listagg` are texts; the part carries its separator.
+                // Convert a `json_objectagg` key or a `listagg` item to text. The item is prefixed
+                // with the separator.
                 let prefix = if is_by { "" } else { separator };
                 let prefix = Node::Literal(Value::String(prefix.to_owned().into()));
                 let parts = vec![prefix, compiler.listed(argument)?];
@@ -530,7 +532,8 @@ pub(super) fn compile_call(
             Some(compiler.filtered(&filter, one, StaticType::Number, parsed))
         }
     };
-    // See `accumulator/extreme.rs`.
+    // A second argument makes `min` and `max` order texts as times or numbers; see
+    // `accumulator/extreme.rs`.
     let orders_times = is_extreme
         && !compiler.has_legacy_state()
         && (argument.as_ref()).is_some_and(|it| it.static_type != StaticType::Number);
@@ -540,14 +543,14 @@ pub(super) fn compile_call(
     };
     let by = by.or(orders_times.then(|| Expression::of_node(Node::Literal(order))));
     let by = match function.is_counter() {
-        // The readings of a group are one series.
+        // For `time_weighted_avg` and `locf`, all readings of a group form one series.
         true if function.holds_readings() => {
             Some(Expression::of_node(Node::Literal(Value::Int(1))))
         }
         true => compiler.series(parsed, &tuple, named)?,
         false => by,
     };
-    // Function names are case-insensitive, so their case must not make another aggregate.
+    // Use the canonical name, so that calls that differ only in its case are the same aggregate.
     let text = parsed.to_string().replacen(&name, canonical_name, 1);
     Ok(AggregateCall {
         function,
@@ -581,7 +584,8 @@ fn read_limit(limit: &Expr, parameter: &str, most: u32) -> Result<u32, CompileEr
 }
 
 impl Compiler<'_, '_> {
-    /// True for an array, and for a time with a spelling of its own. MIN and MAX would order texts.
+    /// True if MIN or MAX must become `min_by` or `max_by`, because it would order the argument as
+    /// text: for an array, or a time field with its own format or zone.
     fn is_ordered_by_key(&mut self, argument: &Expr) -> bool {
         let Ok((node, _)) = self.node(argument, 1) else {
             return false;
@@ -597,7 +601,8 @@ impl Compiler<'_, '_> {
         self.naming().is_none_or(|it| orders_numbers(it, node))
     }
 
-    /// Converts the times and arrays in an argument that is ordered or counted by its bytes.
+    /// Normalises the times and arrays in an argument that the aggregate orders or counts by its
+    /// bytes.
     fn as_argument(&mut self, function: AggregateFunction, mut node: Node, is_by: bool) -> Node {
         use AggregateFunction::{ApproxCountDistinct, ApproxTopK, Collect, CountDistinct, TopK};
         let declared = node.declared_type();
@@ -623,7 +628,7 @@ impl Compiler<'_, '_> {
         }
     }
 
-    /// The argument where the filter is true, and NULL elsewhere, which every aggregate skips.
+    /// Applies FILTER by making the argument NULL, which every aggregate skips, unless it is true.
     pub(super) fn filtered(
         &self,
         filter: &Option<Node>,

@@ -8,8 +8,8 @@ use crate::expression::function::{Call, Parameter, Returns};
 use crate::expression::{Node, OUTER_VALUE, StaticType};
 
 impl Compiler<'_, '_> {
-    /// Replaces the operands of a comparison by their keys, if one of them is an array or all may
-    /// be.
+    /// Replaces a comparison's operands by their array keys, if one is an array or all may be
+    /// arrays.
     pub(super) fn compare_as_arrays(&mut self, nodes: &mut [Node]) {
         let key = match () {
             () if nodes.iter().any(is_array) => Call::array_key,
@@ -21,12 +21,14 @@ impl Compiler<'_, '_> {
         }
     }
 
-    /// True if the value may be an array, a map or a row, and the state goes by its contents.
+    /// True if the value may be an array, a map or a row. Always false for legacy state, which does
+    /// not compare these by content.
     pub(super) fn may_give_nested(&self, node: &Node) -> bool {
         !self.has_legacy_state() && (node.declared_type().is_nested() || may_compute_array(node))
     }
 
-    /// Gives a key one spelling for equal arrays, maps and rows, if it may be one.
+    /// Normalises a key that may be an array, a map or a row, so that equal values have equal
+    /// bytes.
     pub(super) fn as_canonical(&mut self, node: Node) -> Node {
         if !self.may_give_nested(&node) {
             return node;
@@ -34,7 +36,8 @@ impl Compiler<'_, '_> {
         Call::canonical(self.as_nested(node))
     }
 
-    /// The same for the operands of `<` or the like, if one of them is a row or a map.
+    /// Replaces the operands of `<` or the like by their sort keys, if one of them is a row or a
+    /// map.
     pub(super) fn order_by_members(&self, first: &mut Node, others: &mut [Node]) {
         let nodes = Vec::from_iter(std::iter::once(first).chain(others));
         let has_object = nodes.iter().any(|node| {
@@ -77,7 +80,7 @@ impl Compiler<'_, '_> {
         (Call::concatenation(operands, types), StaticType::String)
     }
 
-    /// An operand that must be a string. There, `||` concatenates the texts of arrays too.
+    /// Converts an operand that must be a string. Within it, `||` concatenates arrays as text.
     pub(super) fn as_string(&mut self, mut node: Node) -> Node {
         if let Node::Call(call) = &mut node
             && call.is_concatenation()
@@ -110,7 +113,8 @@ impl Compiler<'_, '_> {
         Ok(node)
     }
 
-    /// A column of GROUP BY. The outer values of a subquery may be of any kind.
+    /// Prepares a GROUP BY column, which may hold a nested value if it is declared as one, or if it
+    /// is an untyped outer value of a subquery.
     pub(super) fn as_group(&mut self, node: Node) -> Node {
         let is_outer_value = matches!(&node, Node::Field { name, declared, .. }
             if name.starts_with(OUTER_VALUE) && *declared == DeclaredType::Unknown);
@@ -169,7 +173,7 @@ impl Compiler<'_, '_> {
     }
 }
 
-/// The numbers of fields of the first two corresponding rows that differ in them.
+/// Finds the first corresponding row types with different numbers of fields, and returns both.
 fn unequal_rows(found: &DeclaredType, wanted: &DeclaredType) -> Option<(usize, usize)> {
     let (found, wanted) = found.fields().zip(wanted.fields())?;
     let mut pairs = found.iter().zip(wanted);
@@ -180,7 +184,7 @@ fn unequal_rows(found: &DeclaredType, wanted: &DeclaredType) -> Option<(usize, u
 }
 
 impl Node {
-    /// The operands of which one becomes the value of a CASE, of `coalesce` or the like.
+    /// The operands that may become the result of a CASE, of `coalesce` or the like.
     fn alternatives(&self) -> Vec<&Node> {
         match self {
             Node::Case {
@@ -218,8 +222,7 @@ fn is_array(node: &Node) -> bool {
     matches!(node.declared_type(), DeclaredType::Array(_))
 }
 
-/// True if the node is an array, or if it has no type and `test` holds for a node that can give its
-/// value.
+/// True if the node is an array, or is untyped and `test` holds for it or one of its alternatives.
 fn is_array_or(node: &Node, test: fn(&Node) -> bool) -> bool {
     match node.declared_type() {
         DeclaredType::Array(_) => true,
@@ -230,19 +233,20 @@ fn is_array_or(node: &Node, test: fn(&Node) -> bool) -> bool {
     }
 }
 
-/// True if the value can be an array, once [`Compiler::as_nested`] lets fields be one.
+/// True if the value may be an array, counting the fields that [`Compiler::as_nested`] would wrap.
 fn may_be_array(node: &Node) -> bool {
     is_array_or(node, |it| matches!(it, Node::Field { .. })) || may_compute_array(node)
 }
 
-/// True if the value can be an array as it is. A plain field without a type fails for one.
+/// True if the value may be an array without `as_nested`. In a plain untyped field, one is an
+/// error.
 fn may_compute_array(node: &Node) -> bool {
     is_array_or(node, |it| {
         is_any_member(it) || matches!(it, Node::Call(call) if call.is_concatenation())
     })
 }
 
-/// True for a field or an element that is taken whatever its kind.
+/// True for a field or an element access that accepts any value, including arrays and objects.
 fn is_any_member(node: &Node) -> bool {
     let has_only_scalars = |array: &Node| {
         matches!(array, Node::Call(call) if call.function.returns == Returns::Array
@@ -256,7 +260,7 @@ fn is_any_member(node: &Node) -> bool {
     }
 }
 
-/// Fails for PostgreSQL's `'{1,2}'`, which is no JSON array.
+/// Rejects PostgreSQL's array literal `'{1,2}'`, which is not a JSON array.
 pub(super) fn refuse_braces(array: &Expr) -> Result<(), CompileError> {
     match array.as_text().filter(|text| text.starts_with('{')) {
         Some(_) => Err(CompileError {

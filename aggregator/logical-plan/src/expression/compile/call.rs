@@ -1,4 +1,4 @@
-//! Compiles the calls of scalar functions by their entries in the table.
+//! Compiles calls of scalar functions according to their entries in the function table.
 
 use streamgauge_common::expr::{Argument, Expr, FunctionCall, OnNull};
 use streamgauge_common::value::Value;
@@ -13,7 +13,8 @@ use crate::expression::function::{
 };
 use crate::expression::{CastTarget, Node, StaticType};
 
-/// Stored jobs may give these a literal fraction for a whole number, and fail for each record.
+/// Functions that compile with a literal fraction in place of a whole number, because stored jobs
+/// may have such calls. The call then fails for each record.
 const ACCEPT_FRACTIONS: [&str; 5] = [
     "round",
     "truncate",
@@ -21,7 +22,8 @@ const ACCEPT_FRACTIONS: [&str; 5] = [
     "split_index",
     "regexp_extract",
 ];
-/// Stored jobs may give PostgreSQL's `'{1,2}'` to the other functions of arrays.
+/// Functions that reject PostgreSQL's `'{1,2}'`. Other array functions must compile with it,
+/// because stored jobs may have such calls.
 const REFUSE_BRACES: [&str; 5] = [
     "equals_any",
     "compare_any",
@@ -45,7 +47,7 @@ impl Compiler<'_, '_> {
         )
     }
 
-    /// With `keeps_wall_clock`, a time without an offset does not become an instant.
+    /// Compiles a call. With `keeps_wall_clock`, a time without an offset is not made an instant.
     pub(super) fn call_on(
         &mut self,
         expr: &Expr,
@@ -111,7 +113,8 @@ impl Compiler<'_, '_> {
         constants.extend(on_null.map(|it| Constant::AbsentOnNull(*it == OnNull::Absent)));
         let mut arguments = Vec::new();
         for (parameter, mut node) in with_times_read_alike(operands) {
-            // The time column names one instant in the hour that daylight saving repeats.
+            // Read the time field as the event time does, which picks one instant in the hour that
+            // daylight saving repeats.
             if function.name() == "epoch_ms" && node.declared_type().is_time() {
                 node = self.as_time(node);
             }
@@ -187,7 +190,7 @@ impl Compiler<'_, '_> {
         })
     }
 
-    /// In an alert rule, a divisor of zero becomes NULL, and so does the quotient.
+    /// Wraps a divisor in an alert rule in `nullif(x, 0)`, so that division by zero gives NULL.
     pub(super) fn divisor(&self, node: Node) -> Node {
         match self.naming() {
             Some(_) => node,
@@ -200,7 +203,8 @@ impl Compiler<'_, '_> {
     }
 }
 
-/// The usual remedy for a field in an expression over results is of no use for a histogram.
+/// For a histogram function, changes the hint for an unknown result column to suggest
+/// `histogram_increase(*)` instead of `max(…)`.
 fn with_hint(mut error: CompileError, function: &Function, parameter: Parameter) -> CompileError {
     if let Some(suggestion) = &mut error.suggestion
         && let Some((columns, _)) = suggestion.split_once("e.g. max(")
@@ -212,7 +216,7 @@ fn with_hint(mut error: CompileError, function: &Function, parameter: Parameter)
     error
 }
 
-/// False for an argument that stands for a keyword or a default.
+/// True if the argument has a source position. One that stands for a keyword or a default has none.
 fn has_position(argument: &Expr) -> bool {
     argument.position().0.is_some()
 }
@@ -236,7 +240,8 @@ fn check_literal(
     }
 }
 
-/// A sender writes all its times alike, so other fields are read like the job's time field.
+/// If one operand is the job's time field, parses the other time fields with its settings too,
+/// since a producer writes all its times in the same format.
 fn with_times_read_alike(operands: Vec<(Parameter, Node)>) -> Vec<(Parameter, Node)> {
     let of_time_field = operands.iter().find_map(|(_, node)| match node {
         Node::EventTime(_, field) => Some(field.clone()),
@@ -251,7 +256,7 @@ fn with_times_read_alike(operands: Vec<(Parameter, Node)>) -> Vec<(Parameter, No
     operands.into_iter().map(read_alike).collect()
 }
 
-/// Gives the result its type: that after RETURNING, or text for the functions that give JSON.
+/// Casts a call's result to the type after RETURNING, or to text if the function returns JSON.
 fn returned(expr: &Expr, call: Node, invocation: &Invocation) -> Result<Typed, CompileError> {
     let Function { returns, .. } = *invocation.function;
     let text = (CastTarget::String, StaticType::String);
@@ -272,8 +277,8 @@ fn returned(expr: &Expr, call: Node, invocation: &Invocation) -> Result<Typed, C
     Ok((Node::Cast(Box::new(call), target.0, false), target.1))
 }
 
-/// The arguments of a scalar or aggregate function. Fails if the call has clauses beyond the
-/// `known_clauses` that the caller has read.
+/// Returns the arguments of a scalar or aggregate call. Fails for unsupported clauses, other than
+/// the `known_clauses` that the caller has handled.
 pub(crate) fn check_clauses<'c>(
     call: &'c FunctionCall,
     at: &Expr,

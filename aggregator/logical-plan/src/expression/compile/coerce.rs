@@ -1,9 +1,9 @@
 //! Adds the conversions that follow from the types of expressions.
 //!
-//! A time that was read keeps its spelling, so that results have it as the source does. Comparisons
-//! and orders read texts as times when they are evaluated. Whatever goes by bytes instead gets its
-//! times in one [`TimeForm`]: a key, and a column or an array in which times of different origins
-//! meet.
+//! A time that was read from a record keeps its spelling, so that results show it as the source
+//! does. Comparisons and sorts parse texts as times during evaluation. Values that are compared by
+//! their bytes have their times converted to one [`TimeForm`] instead: keys, and columns or arrays
+//! that mix times of different origins.
 
 use streamgauge_aggregates::accumulator::AggregateFunction;
 use streamgauge_common::declared::DeclaredType;
@@ -20,19 +20,20 @@ use crate::expression::function::{Call, Constant, NULLIF, Parameter, Returns, Ti
 use crate::expression::{Arithmetic, CastTarget, Expression, Node, StaticType};
 
 impl Expression {
-    /// For a column that it shares with other expressions: see [`TimeForm::of_mix`].
+    /// Converts times to `form`, for a column shared with other expressions; see
+    /// [`TimeForm::of_mix`].
     pub fn in_time_form(mut self, form: TimeForm, projection: &mut Projection) -> Self {
         Compiler::new(Scope::Record(projection)).convert_time(&mut self.node, form);
         self
     }
 
-    /// For a part of a key.
+    /// Normalises this expression for use in a key, so that equal values have equal bytes.
     pub fn into_key(mut self, projection: &mut Projection) -> Self {
         self.node = Compiler::new(Scope::Record(projection)).as_key(self.node);
         self
     }
 
-    /// For a key of ORDER BY.
+    /// Prepares a key of ORDER BY: a time field with its own format or zone is parsed as a time.
     pub fn into_sort_key(mut self, projection: &mut Projection) -> Self {
         let mut compiler = Compiler::new(Scope::Record(projection));
         if compiler.has_own_spelling(&self.node) && !compiler.has_legacy_state() {
@@ -41,8 +42,8 @@ impl Expression {
         self
     }
 
-    /// The number of its parts that follow from types. If the planners differ in it, they differ in
-    /// the bytes that they store.
+    /// Counts the nodes that were added because of types. If two planners give different counts,
+    /// they store different bytes.
     pub fn typed_parts(&self) -> usize {
         let mut count = 0;
         self.node.visit(&mut |node| {
@@ -63,8 +64,8 @@ impl Expression {
     }
 }
 
-/// Lets expressions over results read a group (`function` is `None`) or an aggregate as the
-/// time field whose values it has, if it does.
+/// If a group key (`function` is `None`) or an aggregate has the values of a time field, records
+/// that, so that expressions over results parse it with that field's settings.
 pub fn note_result(
     projection: &mut Projection,
     name: &str,
@@ -75,7 +76,7 @@ pub fn note_result(
         .filter(|_| function.is_none_or(AggregateFunction::picks))
         .map(|it| &it.node)
     {
-        // An aggregate with a FILTER.
+        // Unwrap the CASE into which an aggregate's FILTER is compiled.
         Some(Node::Case {
             branches,
             otherwise,
@@ -84,7 +85,7 @@ pub fn note_result(
         Some(node) => node,
         None => return,
     };
-    // A result has no record whose timestamp could supply the year.
+    // Skip formats without a year, since a result has no record timestamp to supply it.
     let field = Compiler::new(Scope::Record(projection)).time_field(node);
     let field = field.filter(|it| !it.reading.lacks_year());
     let results = &mut projection.naming.time_results;
@@ -114,7 +115,7 @@ pub fn type_in_scope(mut naming: Naming, expr: &Expr, is_over_results: bool) -> 
 }
 
 impl Compiler<'_, '_> {
-    /// Takes a node whose operands have been through here.
+    /// Adds the implicit conversions for a node. Its operands must already be coerced.
     pub(super) fn coerced(&mut self, mut node: Node) -> Node {
         if self.is_untyped() {
             return node;
@@ -134,16 +135,17 @@ impl Compiler<'_, '_> {
                 _,
             ) => self.convert_to_text(inner),
             Node::Concat(parts) => parts.iter_mut().for_each(|part| self.convert_part(part)),
-            // `CAST(NULL AS TIMESTAMP)` is no reason to respell the times beside it.
+            // Make `CAST(NULL AS TIMESTAMP)` a plain NULL, so that the times beside it are not
+            // converted.
             Node::Call(call) if call.function.returns.is_time() && call.arguments == [NULL] => {
                 return NULL;
             }
-            // A computed column passes its node on.
+            // Skip a call that is already coerced, as is the node of a computed column.
             Node::Call(call) if call.declared.is_none() => {
                 self.coerce_arguments(call);
                 call.declared = Some(type_of_result(call));
                 if keeps_date(call) {
-                    // A date is the same in every zone.
+                    // Drop the time zone, since a date is the same in every zone.
                     call.constants.truncate(1);
                     return Node::Cast(Box::new(node), CastTarget::Time(TimeForm::Date), false);
                 }
@@ -170,7 +172,8 @@ impl Compiler<'_, '_> {
             }
             return;
         }
-        // The elements of a declared array are not converted when they are read.
+        // Convert array elements to one time form before comparing them, since the decoder does not
+        // convert the elements of a declared array.
         let operands = Vec::from_iter(operands.filter(|it| matches!(it.0, Array | Element)));
         let types = operands.iter().map(|(it, node)| element_type(*it, node));
         let form = types.filter_map(|it| TimeForm::of(&it)).max();
@@ -193,8 +196,8 @@ impl Compiler<'_, '_> {
         }
     }
 
-    /// Gives one form to the times among values that may each become the result. If one of them is
-    /// an array, a map or a row, the fields among them may be too.
+    /// Converts the times among alternative results to one form. If one alternative is an array, a
+    /// map or a row, the fields among them may hold nested values too.
     fn unite(&mut self, mut nodes: Vec<&mut Node>) {
         nodes.retain(|node| !node.is_null_literal());
         let types = Vec::from_iter(nodes.iter().map(|node| node.declared_type()));
@@ -239,7 +242,7 @@ impl Compiler<'_, '_> {
         *node = Node::Cast(Box::new(time), CastTarget::Time(form), false);
     }
 
-    /// A declared timestamp, an array or an object may have been read in several spellings.
+    /// Normalises a key, since equal timestamps, arrays or objects may be written in several ways.
     pub(super) fn as_key(&mut self, mut node: Node) -> Node {
         let declared = node.declared_type();
         let form = TimeForm::of(&declared).filter(|form| match declared {
@@ -248,7 +251,8 @@ impl Compiler<'_, '_> {
             }
             _ => false,
         });
-        // The decoder leaves a time field with settings as it is.
+        // Do not convert a time field with its own settings, which the decoder leaves unconverted
+        // too.
         let field = self.time_field(&node);
         let has_settings = field.is_some_and(|it| *it.reading != Default::default());
         if let Some(form) = form.filter(|_| !has_settings && !self.has_legacy_state()) {
@@ -257,7 +261,7 @@ impl Compiler<'_, '_> {
         self.as_canonical(node)
     }
 
-    /// True for a time field whose texts only its `time.format` or `time.time_zone` can read.
+    /// True for a time field whose texts must be parsed with its `time.format` or `time.time_zone`.
     pub(super) fn has_own_spelling(&mut self, node: &Node) -> bool {
         let field = self.time_field(node);
         field.is_some_and(|field| !field.reading.reads_texts_as_usual())
@@ -282,18 +286,19 @@ impl Compiler<'_, '_> {
         if node.declared_type() != DeclaredType::Double {
             return Ok(node);
         }
-        // JSON has NaN and the infinities in quotes.
+        // Convert a double to text explicitly, because its JSON has NaN and the infinities in
+        // quotes.
         Ok(Call::text_of(node, DeclaredType::Unknown))
     }
 
-    /// Times become text as in Flink. Over declared tables, so do the other types.
+    /// Formats a time as text as Flink does, and over declared tables also the other types.
     pub(super) fn convert_to_text(&mut self, node: &mut Node) {
         if let Some(declared) = self.type_in_text(node) {
             self.convert_as(node, declared);
         }
     }
 
-    /// The type as which a value is written in a text. `None` if it needs no conversion.
+    /// The type whose text format applies to a value. `None` if it needs no conversion.
     fn type_in_text(&self, node: &Node) -> Option<DeclaredType> {
         let declared = node.declared_type();
         let is_typed = matches!(declared, DeclaredType::Double | DeclaredType::Boolean)
@@ -303,7 +308,7 @@ impl Compiler<'_, '_> {
             () if TimeForm::of(&declared).is_some() || is_typed && self.has_types() => {
                 Some(declared)
             }
-            // JSON has NaN and the infinities in quotes.
+            // Always convert a double, because its JSON has NaN and the infinities in quotes.
             () if declared == DeclaredType::Double => Some(DeclaredType::Unknown),
             () => None,
         }
@@ -320,7 +325,8 @@ impl Compiler<'_, '_> {
         }
     }
 
-    /// Fails for a time where `user` needs a number. Its value would be an error in every row.
+    /// Rejects a time where the operator or function `user` needs a number, as every row would
+    /// fail.
     pub(super) fn refuse_time(
         &self,
         at: &Expr,
@@ -340,7 +346,7 @@ impl Compiler<'_, '_> {
     }
 }
 
-/// The remedy for a time that is used as a number.
+/// The hint for a time that is used as a number.
 pub const TIME_AS_NUMBER: &str = "the time between two times is TIMESTAMPDIFF(SECOND, \
     earlier, later), and UNIX_TIMESTAMP(t) is a time in seconds";
 

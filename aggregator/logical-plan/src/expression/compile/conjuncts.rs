@@ -1,4 +1,4 @@
-//! Takes a condition over several inputs apart, to find the keys of joins and early filters.
+//! Splits a condition over several inputs into conjuncts, to find join keys and early filters.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +65,8 @@ impl Scalar {
     }
 }
 
-/// Equal arrays can differ in their spelling, so both sides become keys if one is an array.
+/// Normalises the sides of an equality, since equal arrays can be written differently. If one side
+/// is an array, both become array keys.
 fn with_array_keys(
     (mut left, mut right): (Operand, Operand),
     projection: &mut Projection,
@@ -90,7 +91,8 @@ fn is_key_of_subquery(column: &Expr) -> bool {
         .is_some_and(|name| name.starts_with(OUTER_VALUE) || name.starts_with("$subquery"))
 }
 
-/// Two equalities that hold if both sides are equal or both NULL. A key with NULL has no partner.
+/// Expresses `IS NOT DISTINCT FROM` as two equalities, one of the `IS NULL` flags and one of the
+/// values with false for NULL. This is needed because a NULL join key never matches.
 fn null_safe_sides(
     left: &Expr,
     right: &Expr,
@@ -115,8 +117,8 @@ fn null_safe_sides(
     Ok([(left_is_null, right_is_null), (left, right)])
 }
 
-/// Keys are compared by their bytes, so what is equal to a computed or declared time must become
-/// one.
+/// Compiles the sides of an equality. If one is a computed or declared time, both are converted to
+/// the same time form, because keys are compared by their bytes.
 fn sides(
     left: &Expr,
     right: &Expr,
@@ -135,7 +137,7 @@ fn sides(
         return Ok((left, right));
     }
     let is_computed = |node: &Node| node.returns() == Some(Returns::Timestamp);
-    // The legacy planner knew no type of a call's result.
+    // Ignore the types of calls, which the legacy planner did not infer.
     let mut typed = nodes
         .iter()
         .zip(&types)

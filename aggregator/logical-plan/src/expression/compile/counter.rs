@@ -13,7 +13,7 @@ use crate::expression::{Expression, Node, StaticType};
 /// The values of a call's two named arguments.
 type Named<'c> = [Option<&'c Expr>; 2];
 
-/// The arguments of a call, and apart from them the last ones that are written `name => value`.
+/// Splits a call's arguments into the positional ones and the trailing `name => value` ones.
 pub(super) fn split_named<'c>(
     call: &'c FunctionCall,
     at: &Expr,
@@ -36,8 +36,7 @@ pub(super) fn split_named<'c>(
 }
 
 impl Compiler<'_, '_> {
-    /// The second value of a counter's records; see
-    /// [`streamgauge_aggregates::accumulator::counter`].
+    /// Compiles a counter's series argument; see [`streamgauge_aggregates::accumulator::counter`].
     pub(super) fn series(
         &mut self,
         call: &Expr,
@@ -74,7 +73,7 @@ impl Compiler<'_, '_> {
         Ok(Some(of_parts(call, parts, replica.is_some())))
     }
 
-    /// Makes one series of all records of a group.
+    /// A constant series argument, which puts all records of a group into one series.
     pub(super) fn unnamed_series(&self) -> Option<Expression> {
         (!self.has_legacy_state()).then(|| Expression::of_node(Node::Literal(Value::Int(1))))
     }
@@ -88,7 +87,8 @@ impl Compiler<'_, '_> {
         Ok(time)
     }
 
-    /// The key that names the series by default. After a join, it is that of the first input.
+    /// The record key, which identifies the series by default. After a join, the first input's is
+    /// used.
     fn record_key(&mut self) -> Option<Node> {
         let Scope::Record(projection) = &mut self.scope else {
             return None;

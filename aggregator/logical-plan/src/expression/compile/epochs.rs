@@ -1,6 +1,7 @@
 //! Infers the unit of a number that is used as a time, as `time.field` does.
 //!
-//! The record's timestamp is in milliseconds, and so is a declared number in `to_timestamp_ltz`.
+//! No unit is inferred for the record's timestamp, or for a declared number in `to_timestamp_ltz`:
+//! both are in milliseconds.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::expr::Expr;
@@ -11,7 +12,7 @@ use super::{Compiler, NULL};
 use crate::expression::{CastTarget, Node, Returns, TimeForm};
 
 impl Compiler<'_, '_> {
-    /// Makes an operand a timestamp in the rows where it is an epoch time.
+    /// Adds a cast that converts the operand to a timestamp in rows where it is an epoch number.
     pub(super) fn infer_unit(&mut self, node: &mut Node) {
         if !self.may_be_epoch(node) {
             return;
@@ -20,7 +21,8 @@ impl Compiler<'_, '_> {
         *node = Node::Cast(number, CastTarget::Time(TimeForm::Epoch), false);
     }
 
-    /// Like [`Compiler::infer_unit`]. A field with any other number is a bad value.
+    /// Like [`Compiler::infer_unit`], but a field's number whose unit cannot be inferred is a bad
+    /// value.
     pub(super) fn infer_unit_of_argument(&mut self, node: &mut Node, function: &str) {
         let is_checked = matches!(node, Node::Field { name, .. } if !names_clock(name))
             && !function.starts_with("to_timestamp")
@@ -34,8 +36,9 @@ impl Compiler<'_, '_> {
         *node = Node::Cast(number, CastTarget::Time(TimeForm::OnlyEpoch), false);
     }
 
-    /// Infers the unit of the one operand of a comparison that is not known to be a time. Several
-    /// may be compared with each other as numbers, so `Value::compare_with_epoch` decides there.
+    /// Infers the unit of a comparison's operand if it is the only one not known to be a time. If
+    /// there are several, they may be plain numbers, so `Value::compare_with_epoch` decides for
+    /// each row.
     pub(super) fn infer_compared_unit(&mut self, operands: &[&Expr], nodes: &mut [Node]) {
         let is_time = |expr: &Expr, node: &Node| {
             time_literal(expr).is_some()
@@ -57,7 +60,8 @@ impl Compiler<'_, '_> {
             Node::Field { name, declared, .. } if declared.is_integer() && names_clock(name) => {
                 false
             }
-            // A field that is read like the time field may have another unit than that declares.
+            // Another field that is parsed with the time field's settings may have a different
+            // unit.
             Node::EventTime(inner, field) => {
                 *field.reading != Default::default()
                     && self.time_field(inner).is_none()
@@ -66,7 +70,8 @@ impl Compiler<'_, '_> {
             Node::Call(call) if call.function.returns == Returns::TimeText => false,
             _ => match node.declared_type() {
                 DeclaredType::Unknown => !node.returns().is_some_and(Returns::is_time),
-                // The decoder converts only those that have no further digits.
+                // The decoder has already converted epoch numbers, unless the type is finer than 1
+                // ms.
                 wide @ DeclaredType::Timestamp { .. } => !wide.is_in_milliseconds(),
                 declared => !declared.is_time() && !self.has_types(),
             },

@@ -13,7 +13,7 @@ use crate::expression::function::{Call, POINT_FIELDS, Parameter};
 use crate::expression::{Node, StaticType};
 
 impl Compiler<'_, '_> {
-    /// `usage` is for the error about other arguments.
+    /// Compiles a histogram aggregate. `usage` is shown in the error for wrong arguments.
     pub(super) fn histogram(
         &mut self,
         parsed: &Expr,
@@ -48,7 +48,8 @@ impl Compiler<'_, '_> {
             _ if !function.is_counter() => Call::delta_histogram(fields),
             [None, None] => Call::histogram_point(fields),
             [replica, sparse] => {
-                // The points that FILTER leaves out still show which series a scrape lacked.
+                // With `sparse_labels`, pass FILTER as a flag instead of dropping points, since
+                // excluded points still show which series a scrape lacked.
                 let filter = filter.take_if(|_| sparse.is_some());
                 let one = Node::Literal(Value::Int(1));
                 let passes = self.filtered(&filter, one, StaticType::Number, parsed).node;
@@ -60,7 +61,8 @@ impl Compiler<'_, '_> {
             function,
             argument: Some(self.filtered(&filter, point, StaticType::Unknown, parsed)),
             by: match first {
-                // A point names its own series, and each of its `le` samples has another key.
+                // Do not use the record key as the series: a point identifies its own series, and
+                // each of its `le` samples has a different key.
                 Argument::Star(_) if names.is_empty() => self.unnamed_series(),
                 _ if function.is_counter() => self.series(parsed, &names, [None; 2])?,
                 _ => None,
@@ -69,8 +71,8 @@ impl Compiler<'_, '_> {
         })
     }
 
-    /// A table with a fixed list of columns needs only those of its kind of histogram. Without the
-    /// `attributes`, its series would be mixed up.
+    /// Compiles the fields of a histogram point for `*`. Fields that a table with fixed columns
+    /// lacks are NULL, except `attributes`, which is required to distinguish the series.
     fn point_fields(&mut self, call: &Expr, table: &[Name]) -> Result<Vec<Node>, CompileError> {
         let fields = POINT_FIELDS.into_iter().map(|field| {
             let names = [table, &[Name::quoted(field)]].concat();
@@ -92,7 +94,7 @@ impl Compiler<'_, '_> {
     }
 }
 
-/// An empty text if the call omits the argument.
+/// Validates a label list argument, and returns it as a literal, which is empty if it is omitted.
 fn label_list(argument: Option<&Expr>) -> Result<Node, CompileError> {
     let is_label = |label: &str| {
         let name = label.strip_suffix('*').unwrap_or(label);

@@ -1,6 +1,6 @@
 //! Compiles expressions over the events of a pattern's match, such as `sum(b.amount) > a.limit`.
 //!
-//! A match does not keep its events. Each reference to them becomes a [`Register`], which is
+//! A match does not store its events. Each reference to them becomes a [`Register`], which is
 //! updated with every event of its step. Expressions are evaluated over a row of all registers.
 
 use streamgauge_aggregates::accumulator::AggregateFunction;
@@ -18,13 +18,13 @@ use crate::expression::{Expression, Node, Scalar, StaticType, is_integer_average
 /// The greatest `n` of `first(x, n)` and `last(x, n)`.
 const OFFSET_MAX: usize = 100;
 
-/// Something that a match remembers of its events.
+/// A value that a match keeps about its events, such as a step's last value or an aggregate.
 #[derive(Clone, Debug)]
 pub struct Register {
-    /// The step whose events count; `None` for all steps.
+    /// The step whose events update the register; `None` for all steps.
     pub step: Option<usize>,
     pub kind: RegisterKind,
-    /// The value of each event. `None` if only their number or time matters.
+    /// The expression to evaluate for each event. `None` if only the events' count or time matters.
     pub argument: Option<Expression>,
     /// The second argument of `min_by` and `max_by`.
     pub by: Option<Expression>,
@@ -32,11 +32,11 @@ pub struct Register {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum RegisterKind {
-    /// The value of the event that a condition is asked about. Nothing is kept for it.
+    /// The value of the event that a condition is testing. It needs no state.
     Current,
-    /// The value of the event with so many before it.
+    /// `first(x, n)`: the value of the event at offset `n` from the first.
     First(usize),
-    /// The value of the event with so many after it.
+    /// `last(x, n)`: the value of the event at offset `n` back from the last.
     Last(usize),
     Aggregate(AggregateFunction),
     /// The time of the match's first event.
@@ -53,7 +53,7 @@ pub struct MatchExpression {
     pub registers: Vec<usize>,
 }
 
-/// The meaning of names over a match.
+/// The scope that resolves names to the registers of a match.
 pub(super) struct MatchScope<'p> {
     pub projection: &'p mut Projection,
     registers: &'p mut Vec<Register>,
@@ -63,8 +63,8 @@ pub(super) struct MatchScope<'p> {
 }
 
 impl Scalar {
-    /// Compiles the condition of the step `defining`, or else a column of the result. The names of
-    /// the steps are in the projection's naming.
+    /// Compiles the condition of the step `defining`, or a result column if that is `None`. The
+    /// step names must be in the projection's naming.
     pub fn compile_over_match(
         &self,
         defining: Option<usize>,
@@ -87,8 +87,8 @@ impl Scalar {
 }
 
 impl MatchScope<'_> {
-    /// Compiles a part of an expression if it refers to events. A list must be the whole
-    /// expression, which is at depth 0.
+    /// Compiles a reference to events into a register read. `None` if `expr` is not such a
+    /// reference. A list value is allowed only as the whole expression, at depth 0.
     pub(super) fn reference(
         &mut self,
         expr: &Expr,
@@ -115,7 +115,7 @@ impl MatchScope<'_> {
                     "first" => self.navigation(expr, call, RegisterKind::First)?,
                     "last" => self.navigation(expr, call, RegisterKind::Last)?,
                     "header" => self.value(expr, RegisterKind::Last(0))?,
-                    // Flink, too, takes them only where they lead to no other event.
+                    // As in Flink, PREV and NEXT are accepted only with the offset 0.
                     "prev" | "next"
                         if call.values().get(1).and_then(|it| it.as_number()) == Some("0") =>
                     {
@@ -178,7 +178,7 @@ impl MatchScope<'_> {
         Compiler::new(Scope::Record(self.projection))
     }
 
-    /// The slot of the events' field, if the register has the value of one as it is.
+    /// The slot of the event field, if the register holds a plain field's value unchanged.
     pub(super) fn field_slot(&self, register: usize) -> Option<usize> {
         let register = self.registers.get(register)?;
         match register.kind {

@@ -1,5 +1,5 @@
-//! Compiles a parsed expression. Names are bound to the projection. An expression that cannot work
-//! is refused, with the position of the error.
+//! Compiles a parsed expression, and binds its names to the projection. An invalid expression is
+//! rejected with the position of the error.
 
 mod aggregate;
 mod arrays;
@@ -48,19 +48,18 @@ use literals::{cast_target, like_pattern, literal};
 
 pub use streamgauge_common::expr::source::CompileError;
 
-/// A column of a result, as the expressions over results know it.
+/// A result column that expressions over results can refer to.
 #[derive(Clone, Copy, Debug)]
 pub struct ResultName<'n> {
     pub name: &'n str,
     /// `None` for a list, which expressions cannot use.
     pub static_type: Option<StaticType>,
     pub declared: &'n DeclaredType,
-    /// The canonical text of the aggregate that the column is.
+    /// If the column is an aggregate, its canonical text.
     pub aggregate: Option<&'n str>,
 }
 
-/// The aggregates that stand inside expressions over results. Each is there only once, however
-/// often it is used.
+/// The aggregate calls nested in expressions over results, without duplicates.
 #[derive(Debug)]
 pub struct InnerAggregates<'p> {
     pub projection: &'p mut Projection,
@@ -68,7 +67,7 @@ pub struct InnerAggregates<'p> {
 }
 
 impl InnerAggregates<'_> {
-    /// Returns the position of the aggregate.
+    /// Adds the aggregate unless it is already present, and returns its index.
     fn add(&mut self, call: AggregateCall) -> usize {
         let mut known = self.calls.iter();
         known
@@ -87,7 +86,7 @@ pub fn compile(text: &str, projection: &mut Projection) -> Result<Expression, Co
     compiler.expression(&parsed)
 }
 
-/// The places of errors are those in the declaration's file.
+/// The errors of these methods have positions relative to the declaration's file.
 impl Scalar {
     /// See [`compile`].
     pub fn compile(&self, projection: &mut Projection) -> Result<Expression, CompileError> {
@@ -101,7 +100,8 @@ impl Scalar {
         let mut compiler = Compiler::new(Scope::Record(projection));
         let expression = compiler.expression(self.tree()?)?;
         let node = match compiler.as_group(expression.node) {
-            // Results show this key, and keep the spelling of its source.
+            // Do not normalise a plain field: results show this key, and keep its source's
+            // spelling.
             field @ Node::Field { .. } if !has_union => field,
             other => compiler.as_key(other),
         };
@@ -118,10 +118,9 @@ impl Scalar {
     }
 }
 
-/// Compiles an expression over the columns of a result. It is evaluated over a row whose fields are
-/// these columns, in this order, and then the aggregates that stand inside expressions. Dividing by
-/// zero gives NULL, since a result cannot be bad. Also returns the positions of the fields that the
-/// expression uses.
+/// Compiles an expression over the columns of a result, and returns it with the indexes of the
+/// fields that it uses. It is evaluated over a row that has `columns` in order, followed by the
+/// `inner` aggregates. Division by zero gives NULL, since a result cannot be rejected as bad.
 pub fn compile_over_results(
     text: &str,
     columns: &[ResultName<'_>],
@@ -130,8 +129,8 @@ pub fn compile_over_results(
     over_results(&parse(text)?, columns, Some(inner))
 }
 
-/// Compiles an expression of an alert rule. The results are there already, so nothing can be
-/// aggregated for it. Otherwise like [`compile_over_results`].
+/// Compiles an expression of an alert rule. Like [`compile_over_results`], but rejects aggregate
+/// calls, since the results are already computed.
 pub fn compile_rule(
     text: &str,
     columns: &[ResultName<'_>],
@@ -163,7 +162,7 @@ fn over_results(
     Ok((expression, used))
 }
 
-/// Compiles an expression over results that are not known yet, for its errors.
+/// Compiles an expression over results whose columns are not known yet, only to check for errors.
 pub fn over_any_results(text: &str, compilation: &Compilation) -> Result<Expression, CompileError> {
     let mut compiler = Compiler::new(Scope::AnyResult);
     compiler.compilation = compilation.clone();
@@ -199,20 +198,20 @@ struct Compiler<'p, 'i> {
     compilation: Compilation,
     /// The nesting depth of the node that is being compiled.
     depth: usize,
-    /// The nodes so far, and how many of them stand for computed columns.
+    /// The number of nodes compiled so far, and how many of them came from computed columns.
     nodes: usize,
     expanded_nodes: usize,
 }
 
-/// The meaning of names.
+/// What the names in an expression refer to.
 enum Scope<'p, 'i> {
-    /// Fields of a record's value, and the record's own columns.
+    /// Fields of a record's value, and the record's metadata columns.
     Record(&'p mut Projection),
     /// Columns of a result; `used` collects the positions of those that were named.
     Result {
         columns: &'p [ResultName<'p>],
         used: &'p mut BTreeSet<usize>,
-        /// `None` if the results are there already.
+        /// Collects aggregate calls. `None` if the results are already computed, as in alert rules.
         inner: Option<&'p mut InnerAggregates<'i>>,
     },
     /// Columns of results that are not known yet.
@@ -244,7 +243,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
         compiler
     }
 
-    /// `None` over results that are there already, as in alert rules.
+    /// The context for resolving names. `None` over already computed results, as in alert rules.
     fn naming(&self) -> Option<&Naming> {
         match &self.scope {
             Scope::Record(projection) => Some(&projection.naming),
@@ -263,8 +262,8 @@ impl<'p, 'i> Compiler<'p, 'i> {
         self.naming().is_some_and(|it| it.has_legacy_planner)
     }
 
-    /// True if an earlier release may have stored the text without a check of its types. What fails
-    /// that check must still compile, and fails for each row instead.
+    /// True if an earlier release may have stored the expression without type checks. An expression
+    /// with a type error must then still compile, and fail for each row instead.
     fn is_lenient(&self) -> bool {
         self.naming().is_none() || self.has_legacy_state()
     }
@@ -320,7 +319,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
             Expr::Nested(inner) => self.node(inner, depth)?,
             Expr::Literal(value, _) => {
                 let mut literal = literal(expr, value)?;
-                // `2.0` is no integer.
+                // Over declared types, keep a literal like `2.0` a decimal rather than an integer.
                 if let (Node::Literal(Value::Int(whole)), _) = literal
                     && self.has_types()
                     && value.to_string().parse::<i64>().is_err()
@@ -346,7 +345,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
             Expr::Unary(UnaryOperator::Plus, inner) => match self.node(inner, depth)? {
                 (number, StaticType::Number) => (number, StaticType::Number),
                 (node, found) => {
-                    // Negating twice reads a text as a number.
+                    // Compile unary plus as a double negation, which converts a text to a number.
                     self.check(inner, &node, found, StaticType::Number, "+")?;
                     let negated = Node::Negate(Box::new(node));
                     (Node::Negate(Box::new(negated)), StaticType::Number)
@@ -443,7 +442,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
         })
     }
 
-    /// Each branch is its condition, or its value of the operand, and its result.
+    /// Compiles CASE. Each branch is its WHEN (a condition, or a value for `operand`) and its THEN.
     fn case(
         &mut self,
         operand: Option<&Expr>,
@@ -576,8 +575,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
         }
         match operator {
             BinaryOperator::And | BinaryOperator::Or => {
-                // The parser nests a chain of equal operators to the left. Here the chain becomes
-                // one level.
+                // Flatten a left-nested chain of the same operator into one node.
                 let user = operator.to_string();
                 let mut parts = vec![self.typed(right, StaticType::Boolean, &user, depth)?];
                 let mut rest = left;

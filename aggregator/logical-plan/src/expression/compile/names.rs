@@ -1,5 +1,5 @@
-//! Resolves names: fields of the record's value, paths into them, the record's own columns, and
-//! the columns and aggregates of a result.
+//! Resolves names: fields of the record's value, paths into them, the record's metadata columns,
+//! and the columns and aggregates of a result.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::diagnostic::did_you_mean;
@@ -15,8 +15,8 @@ use crate::expression::function::pointers::{NEEDS_END, RECENT};
 use crate::expression::naming::{computed_column, read_column};
 use crate::expression::{CastTarget, Node, StaticType, is_integer_average};
 
-/// Returns an error for SQL's names of the current time. As fields they would be NULL in almost
-/// every record, and nobody would notice.
+/// Rejects SQL's names for the current time. Read as fields, they would silently be NULL in almost
+/// every record.
 fn refuse_clock(expr: &Expr, column: &ColumnName) -> Result<(), CompileError> {
     let name = column.first_name();
     if !column.is_clock() {
@@ -29,7 +29,7 @@ fn refuse_clock(expr: &Expr, column: &ColumnName) -> Result<(), CompileError> {
     Err(error)
 }
 
-/// A computed column is compiled wherever it is named, so a few of them could double one another.
+/// Limits the inlining of computed columns, which can grow exponentially if they use each other.
 const EXPANDED_NODES_MAX: usize = 500;
 
 impl Compiler<'_, '_> {
@@ -93,7 +93,7 @@ impl Compiler<'_, '_> {
         ))
     }
 
-    /// Compiles an aggregate that stands inside an expression over results.
+    /// Compiles an aggregate call that is nested in an expression over results.
     pub(super) fn aggregate(&mut self, expr: &Expr, name: &str) -> Result<Typed, CompileError> {
         let (columns, used, inner) = match &mut self.scope {
             Scope::Record(_) | Scope::Match(_) => {
@@ -168,7 +168,8 @@ impl Compiler<'_, '_> {
             let reason = format!("the computed column '{name}' has no members or elements");
             return Err(refuse(expr, reason));
         }
-        // A column that is read from the key or from a raw value has a type, too.
+        // Cast to the declared type, which also applies to a column read from the key or a raw
+        // value.
         let target = match projection.naming.declared_type(&column) {
             DeclaredType::Integer { .. } => Some(CastTarget::BigInt),
             DeclaredType::Decimal { scale, .. } => Some(CastTarget::Decimal(Some(scale))),
@@ -213,7 +214,7 @@ impl Compiler<'_, '_> {
     }
 }
 
-/// See [`is_integer_average`].
+/// Casts `node` to BIGINT if `truncates` is set; see [`is_integer_average`].
 pub(super) fn truncated_if(truncates: bool, node: Node) -> Node {
     match truncates {
         true => Node::Cast(Box::new(node), CastTarget::BigInt, false),
@@ -221,7 +222,7 @@ pub(super) fn truncated_if(truncates: bool, node: Node) -> Node {
     }
 }
 
-/// The node that reads a column: from the record itself, unless the job is a flow.
+/// The node that reads a column: from a flow's column slot, or otherwise from the record itself.
 fn node_of(column: FlowColumn, name: &str, projection: &mut Projection) -> Node {
     let declared = projection.naming.declared_type(&column);
     let slot = match (column, projection.naming.columns.is_some()) {

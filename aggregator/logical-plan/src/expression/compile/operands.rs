@@ -1,5 +1,5 @@
-//! Compiles operands whose reading depends on their use: texts as numbers, times in comparisons
-//! and functions, and fields into which a function looks.
+//! Compiles operands whose interpretation depends on their use: texts as numbers, times in
+//! comparisons and functions, and fields that hold objects or arrays.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::expr::{Expr, TypeKind};
@@ -13,7 +13,8 @@ use crate::expression::function::{HASH, Returns};
 use crate::expression::{CastTarget, Node, StaticType, TimeForm};
 
 impl Compiler<'_, '_> {
-    /// Compiles an operand of `user` that must have a type.
+    /// Compiles an operand, and checks that it has the type `wanted`. `user` names the operator or
+    /// function in errors.
     pub(super) fn typed(
         &mut self,
         expr: &Expr,
@@ -26,7 +27,7 @@ impl Compiler<'_, '_> {
         Ok(node)
     }
 
-    /// Compiles the operands of arithmetic. Those of a subtraction can also be two times.
+    /// Compiles the operands of arithmetic. A subtraction also accepts two times.
     pub(super) fn numbers_or_times(
         &mut self,
         sides: [&Expr; 2],
@@ -45,7 +46,8 @@ impl Compiler<'_, '_> {
             && compiled.iter().any(is_time)
             && compiled.iter().all(may_be_time)
         {
-            // As timestamps, two dates would differ by milliseconds.
+            // Do not convert dates to timestamps, which would give a difference in milliseconds,
+            // not days.
             let has_date = compiled
                 .iter()
                 .any(|it| it.0.declared_type() == DeclaredType::Date);
@@ -62,7 +64,7 @@ impl Compiler<'_, '_> {
         Ok(compiled.map(|(node, _)| node))
     }
 
-    /// Compiles an operand for a place that needs a type, without checking that it has it.
+    /// Compiles an operand that should have the type `wanted`, without checking its type.
     pub(super) fn node_as(
         &mut self,
         expr: &Expr,
@@ -107,8 +109,8 @@ impl Compiler<'_, '_> {
         Ok(())
     }
 
-    /// Compiles `first`, and the values with which it is compared. `first` is compiled only once:
-    /// twice at each level of a nested BETWEEN would take for ever.
+    /// Compiles `first`, and the values with which it is compared. `first` is compiled only once,
+    /// since compiling it for each bound of nested BETWEENs would take exponential time.
     pub(super) fn compared(
         &mut self,
         first: &Expr,
@@ -158,8 +160,8 @@ impl Compiler<'_, '_> {
         Ok((left, nodes))
     }
 
-    /// Where the job's time field is compared with nothing but times, reads it as the event time. A
-    /// literal without a zone is then in the field's zone.
+    /// If the job's time field is compared only with times, parses it as the event time. A literal
+    /// without a zone is then in the field's zone.
     fn compare_in_event_time(
         &mut self,
         operands: &[&Expr],
@@ -190,7 +192,7 @@ impl Compiler<'_, '_> {
         }
     }
 
-    /// An operand that is used as a time.
+    /// Wraps a time field so that it is parsed like the event time. Other nodes are unchanged.
     pub(super) fn as_time(&mut self, node: Node) -> Node {
         match self.time_field(&node) {
             Some(field) => Node::EventTime(Box::new(node), field),
@@ -198,7 +200,7 @@ impl Compiler<'_, '_> {
         }
     }
 
-    /// An operand into which a function looks, so that it may be an object or a list.
+    /// Allows an operand to be an object or an array, by making the fields in it keep their JSON.
     pub(super) fn as_nested(&mut self, mut node: Node) -> Node {
         for result in node.alternatives_mut() {
             *result = self.as_nested(std::mem::replace(result, NULL));
@@ -213,8 +215,7 @@ impl Compiler<'_, '_> {
         Node::Nested(Box::new(node))
     }
 
-    /// An operand that is a value even if it is an array, a map or a row, provided that it is
-    /// declared as one.
+    /// Applies `as_nested` to an operand only if it is declared as an array, a map or a row.
     pub(super) fn as_declared(&mut self, node: Node) -> Node {
         match node.declared_type().is_nested() {
             true => self.as_nested(node),
@@ -256,7 +257,8 @@ impl Compiler<'_, '_> {
         }
     }
 
-    /// Compiles `TIMESTAMP '…'` or `DATE '…'`. Results have it as text, so that is its static type.
+    /// Compiles `TIMESTAMP '…'` or `DATE '…'`. Its static type is string, as results write it as
+    /// text.
     pub(super) fn timestamp(&mut self, expr: &Expr) -> Result<Typed, CompileError> {
         let Some((_, time)) = time_literal(expr) else {
             let reason =
@@ -271,7 +273,7 @@ impl Compiler<'_, '_> {
     }
 }
 
-/// A date that was computed as a timestamp is compared as one, so also with a number.
+/// Unwraps a date that was computed as a timestamp, so that it can be compared with a number too.
 fn date_as_timestamp(node: Node) -> Node {
     match node {
         Node::Cast(time, CastTarget::Time(TimeForm::Date), _) if time.is_timestamp() => *time,
@@ -279,7 +281,7 @@ fn date_as_timestamp(node: Node) -> Node {
     }
 }
 
-/// The text of a literal that spells a time, and that time. Without a zone it is in UTC.
+/// The text and the epoch milliseconds of a time literal, which is in UTC if it has no zone.
 pub fn time_literal(expr: &Expr) -> Option<(&str, i64)> {
     let Expr::TypedLiteral {
         sql_type, value, ..
@@ -294,7 +296,7 @@ pub fn time_literal(expr: &Expr) -> Option<(&str, i64)> {
     Some((text, read_timestamp(text)?))
 }
 
-/// False for the expressions of type string whose use as a number is most likely an error.
+/// True if a string expression may hold a number. False if using it as one is probably an error.
 fn may_spell_number(node: &Node) -> bool {
     match node {
         Node::Literal(Value::String(text)) => read_number(text).is_some(),

@@ -5,7 +5,8 @@ use streamgauge_common::expr::{BinaryOperator, Expr};
 use super::{CompileError, Compiler, Typed, refuse};
 use crate::expression::{Node, StaticType};
 
-/// The left side is compiled once for each row, so nested lists would multiply.
+/// Limits the compiled size, since the left side is compiled once per row and nested lists
+/// multiply.
 const NODES_MAX: usize = 10_000;
 
 impl Compiler<'_, '_> {

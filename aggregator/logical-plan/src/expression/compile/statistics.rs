@@ -14,11 +14,12 @@ use crate::expression::{Node, StaticType, dialect};
 /// The most keys of ORDER BY in an aggregate.
 const KEYS_MAX: usize = 16;
 
-/// A function with its argument, and its second one.
+/// An aggregate function, its first argument, and its optional second argument.
 type Parts = (AggregateFunction, Node, Option<Node>);
 
 impl Compiler<'_, '_> {
-    /// `function` is `None` for `listagg` and `array_agg`.
+    /// Compiles a bivariate or bitwise aggregate, or `listagg` or `array_agg` if `function` is
+    /// `None`.
     pub(super) fn statistic(
         &mut self,
         parsed: &Expr,
@@ -55,7 +56,8 @@ impl Compiler<'_, '_> {
             _ if call.is_distinct() => Err(refuse(parsed, format!("{name} takes no DISTINCT"))),
             [Given(y), Given(x)] if is_pair => {
                 let y = self.typed(y, StaticType::Number, name, 1)?;
-                // Negating twice reads a text as a number, and fails for any other value.
+                // Negate `x` twice, which converts a text to a number, and fails for other
+                // non-numbers.
                 let x = Node::Negate(Box::new(self.typed(x, StaticType::Number, name, 1)?));
                 Ok((function, y, Some(Node::Negate(Box::new(x)))))
             }

@@ -1,7 +1,7 @@
-//! Compiles the times around `AT TIME ZONE` and `with_time_zone`.
+//! Compiles the time operands and results of `AT TIME ZONE` and `with_time_zone`.
 //!
-//! A computed timestamp is an instant. But `AT TIME ZONE` must know a wall-clock time as such, so
-//! the functions directly below and above it keep one as it is.
+//! A computed timestamp is normally an instant. But `AT TIME ZONE` must distinguish wall-clock
+//! times from instants, so the calls directly inside and around it preserve wall-clock times.
 
 use streamgauge_common::expr::Expr;
 use streamgauge_common::value::Value;
@@ -16,8 +16,8 @@ use crate::expression::function::{
 };
 use crate::expression::{EXPRESSION_DEPTH_MAX, Expression, Node};
 
-/// The constant with which a call passes on a wall-clock time. `None` unless it computes a
-/// timestamp from a time.
+/// The constant that makes a call return a wall-clock time rather than an instant. `None` unless
+/// the call computes a timestamp from a time.
 pub(super) fn wall_clock_mode(expr: &Expr, invocation: &Invocation) -> Option<Constant> {
     let function = invocation.function;
     if function.returns != Returns::Timestamp || invocation.time_argument().is_none() {
@@ -31,12 +31,12 @@ pub(super) fn wall_clock_mode(expr: &Expr, invocation: &Invocation) -> Option<Co
     }
 }
 
-/// True if a call that computes a timestamp can pass on a wall-clock time.
+/// True if the call computes a timestamp, and can return it as a wall-clock time.
 pub fn passes_wall_clock(expr: &Expr, invocation: &Invocation) -> bool {
     wall_clock_mode(expr, invocation).is_some()
 }
 
-/// True for `AT TIME ZONE`, and for a call that rounds or moves its result.
+/// True for `AT TIME ZONE`, and for a call that rounds or shifts its result.
 pub fn is_over_time_zone(expr: &Expr, invocation: &Invocation, depth: usize) -> bool {
     let below = || {
         wall_clock_mode(expr, invocation).filter(|_| depth <= EXPRESSION_DEPTH_MAX)?;
@@ -48,7 +48,8 @@ pub fn is_over_time_zone(expr: &Expr, invocation: &Invocation, depth: usize) -> 
 }
 
 impl Compiler<'_, '_> {
-    /// Compiles a time so that a wall-clock time stays one. `has_zone` is true if the call has it.
+    /// Compiles a time operand without converting a wall-clock time to an instant. `has_zone` is
+    /// true if the call has a zone from `with_time_zone`.
     pub(super) fn wall_clock_operand(
         &mut self,
         argument: &Expr,
@@ -81,7 +82,8 @@ impl Compiler<'_, '_> {
         )
     }
 
-    /// Simplifies a call of `with_time_zone` that is no argument of a function over times.
+    /// Replaces a `with_time_zone` call that is not the argument of a time function by its operand,
+    /// if that is already a timestamp or has its own format or zone.
     pub(super) fn in_time_zone(&mut self, mut node: Node) -> Node {
         if let Node::Call(call) = &mut node
             && *call.function == WITH_TIME_ZONE
@@ -93,7 +95,8 @@ impl Compiler<'_, '_> {
         node
     }
 
-    /// The wall-clock time of a timestamp that was computed in a zone. Any other node stays.
+    /// Converts a timestamp that was computed in a zone to its wall-clock time. Other nodes are
+    /// unchanged.
     pub(super) fn on_its_clock(&self, node: Node) -> Node {
         let of_column = || {
             let (Node::Field { slot, .. }, Scope::Record(projection)) = (&node, &self.scope) else {
@@ -117,7 +120,7 @@ impl Compiler<'_, '_> {
         }
     }
 
-    /// Computes a compared time once, if it is the same for all rows.
+    /// Folds a constant time operand of a comparison into a literal.
     pub(super) fn folded(&self, node: Node) -> Node {
         let is_time = node.is_timestamp()
             || matches!(&node, Node::Call(call) if *call.function == WITH_TIME_ZONE);

@@ -1,4 +1,4 @@
-//! The aggregates of other dialects, and the clauses with which they are called.
+//! Translates the aggregate functions and call clauses of other SQL dialects.
 
 use streamgauge_common::decimal::Decimal;
 use streamgauge_common::expr::{
@@ -8,7 +8,7 @@ use streamgauge_common::expr::{
 use super::{array, binary, not, number, operand};
 use crate::expression::is_aggregate;
 
-/// Each name, and that of the aggregate which computes it. [`standard_aggregate`] adapts the
+/// Pairs of a synonym and the aggregate that implements it. [`standard_aggregate`] adapts the
 /// arguments.
 const SYNONYMS: [(&str, &str); 29] = [
     ("any_value", "first_value"),
@@ -42,7 +42,7 @@ const SYNONYMS: [(&str, &str); 29] = [
     ("varSamp", "var_samp"),
 ];
 
-/// The aggregates whose value can follow WITHIN GROUP.
+/// The ordered-set aggregates, whose input can be given in a WITHIN GROUP clause.
 const OF_ORDERED_SETS: [&str; 3] = ["percentile", "percentile_disc", "mode"];
 
 pub(crate) fn aggregate_synonyms() -> impl Iterator<Item = &'static str> {
@@ -58,7 +58,8 @@ fn meaning(name: &str) -> Option<&'static str> {
     found.map(|it| it.1)
 }
 
-/// The aggregate of a name such as ClickHouse's `sumIf`, whose last argument is a filter.
+/// Strips the suffix from an aggregate such as ClickHouse's `sumIf`, whose last argument is a
+/// filter. `None` for any other name.
 fn without_if(name: &str) -> Option<&str> {
     let is_if = |suffix: &str| suffix.eq_ignore_ascii_case("if");
     let (base, suffix) = name.split_at_checked(name.len().checked_sub(2)?)?;
@@ -66,7 +67,7 @@ fn without_if(name: &str) -> Option<&str> {
     (is_if(suffix) && !is_repeated && is_aggregate(base)).then_some(base)
 }
 
-/// The usual spelling of an aggregate's call. `None` if it has that one.
+/// Rewrites an aggregate call into its standard form. `None` if it needs no rewrite.
 pub fn standard_aggregate(written: &FunctionCall) -> Option<FunctionCall> {
     if let Some(call) = with_usual_argument(written) {
         return Some(call);
@@ -124,7 +125,7 @@ pub fn standard_aggregate(written: &FunctionCall) -> Option<FunctionCall> {
         ("arg_min" | "arg_max" | "argmin" | "argmax", Some(value)) => {
             conditions.push(operand(value).null_test(true));
         }
-        // The negations refuse anything but a boolean.
+        // Negate twice, so that any argument other than a boolean is an error.
         ("bool_and" | "every" | "bool_or", Some(value)) if call.arguments.len() == 1 => {
             call.arguments = vec![Argument::Value(not(&not(value)))];
             call.distinct = None;
@@ -156,7 +157,7 @@ fn with_usual_argument(written: &FunctionCall) -> Option<FunctionCall> {
         ("sum" | "avg", _, []) if is_condition(value) => {
             vec![super::cast(CastKind::Cast, value, SqlType::integer(32))]
         }
-        // A row counts also if a member is NULL.
+        // Count arrays, so that a row with a NULL member is still counted.
         ("count", Expr::Row(members), []) if call.is_distinct() => {
             vec![array(members.clone())]
         }
@@ -164,7 +165,8 @@ fn with_usual_argument(written: &FunctionCall) -> Option<FunctionCall> {
             let is_least = (name == "first_value") != key.is_descending;
             call.name = if is_least { "arg_min" } else { "arg_max" }.to_owned();
             call.clauses.clear();
-            // These aggregates skip a row whose key is NULL, unless the key says where it belongs.
+            // `arg_min` and `arg_max` skip rows with a NULL key. With NULLS FIRST or NULLS LAST,
+            // order by `[null test, key]` instead, which keeps those rows.
             let by = key.nulls_first.map_or_else(
                 || key.expr.clone(),
                 |is_first| {
@@ -195,7 +197,8 @@ fn is_condition(expr: &Expr) -> bool {
     }
 }
 
-/// The call is copied for each share, and may have a long list of literals.
+/// Limit on the total text size when a percentile call is copied for each fraction. The call may
+/// contain a long list of literals.
 const COPIED_BYTES_MAX: usize = 1 << 20;
 
 /// Turns `percentile(x, ARRAY[p, q])` into an array of percentiles.

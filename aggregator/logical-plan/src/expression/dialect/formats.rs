@@ -6,7 +6,8 @@ use super::text;
 use crate::expression::CompileError;
 use crate::expression::compile::refuse;
 
-/// The fields of each function. A longer one comes before those that it begins with.
+/// The format fields of `strftime` and `to_char`, as `field=Java pattern` pairs. A field must be
+/// listed before any shorter field that is a prefix of it.
 const STRFTIME: &str = "%Y=yyyy %y=yy %m=MM %-m=M %b=MMM %B=MMMM %d=dd %-d=d %j=DDD %a=EEE \
     %A=EEEE %H=HH %-H=H %I=hh %p=a %M=mm %S=ss %g=SSS %F=yyyy-MM-dd %T=HH:mm:ss %%=%";
 const TO_CHAR: &str = "YYYY=yyyy yyyy=yyyy YY=yy MM=MM mm=MM FMMonth=MMMM Mon=MMM DDD=DDD DD=dd \
@@ -36,7 +37,7 @@ pub(super) fn as_java_pattern(function: &str, format: &Expr) -> Result<Expr, Com
             true => letter == '%',
             false => letter.is_ascii_alphanumeric() || letter == '"',
         };
-        // Letters that are no field stand in quotes.
+        // Quote letters that are not part of a field, as Java patterns require.
         if is_quoted != (field.is_none() && (is_quoted || letter.is_ascii_alphabetic())) {
             pattern.push('\'');
             is_quoted = !is_quoted;

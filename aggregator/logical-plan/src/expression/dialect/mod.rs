@@ -1,6 +1,6 @@
-//! Translates the spellings of PostgreSQL, DuckDB and ClickHouse into those that the compiler and
-//! the Flink export read. Each function rewrites only the root of a tree, and never copies a part
-//! twice.
+//! Translates PostgreSQL, DuckDB and ClickHouse syntax into the standard form that the compiler and
+//! the Flink export read. Each function rewrites only the root of a tree, and never duplicates a
+//! subexpression.
 mod aggregates;
 mod formats;
 mod operators;
@@ -23,7 +23,7 @@ pub(super) use synonyms::{is_synonym, synonym_names};
 /// The name of the function that attaches a time zone to a time.
 pub const WITH_TIME_ZONE: &str = "with_time_zone";
 
-/// The usual spelling of an expression. `None` if it has that one.
+/// Rewrites the root of an expression into its standard form. `None` if it needs no rewrite.
 pub fn standard(expr: &Expr) -> Result<Option<Expr>, CompileError> {
     Ok(match expr {
         Expr::Call(function) => return standard_call(expr, function),
@@ -53,7 +53,7 @@ pub fn standard(expr: &Expr) -> Result<Option<Expr>, CompileError> {
     })
 }
 
-/// A TIME is a text such as `09:30:00`, with the milliseconds if there are any.
+/// Converts a time to a TIME value: a string such as `09:30:00`, with milliseconds if any.
 fn time_of_day(time: &Expr) -> Expr {
     if let Some(literal) = time
         .as_text()
@@ -67,9 +67,9 @@ fn time_of_day(time: &Expr) -> Expr {
     })
 }
 
-/// The meaning that other dialects give to an expression that is valid as it stands, but has a
-/// result of no use. With `keeps_order`, the operands stay in the order in which they are written,
-/// and so do their slots.
+/// Rewrites an expression to the meaning that other dialects give it, where it would compile as
+/// written but give a useless result, such as `round(x, -2)`. With `keeps_order`, the operands keep
+/// their written order, and so do their slots.
 pub fn reinterpreted(expr: &Expr, keeps_order: bool) -> Option<Expr> {
     match expr {
         Expr::Form(form) if matches!(&form.kind, FormKind::Extract(it) if it == "EPOCH") => {
@@ -92,8 +92,8 @@ pub fn reinterpreted(expr: &Expr, keeps_order: bool) -> Option<Expr> {
     }
 }
 
-/// Turns `round(x, -2)` into `round(x / 100.0) * 100`. Declared integers would divide without a
-/// fraction by `100`.
+/// Turns `round(x, -2)` into `round(x / 100.0) * 100`. The divisor has a decimal point to avoid
+/// integer division if `x` is a declared integer.
 fn to_tens(name: &str, expr: &Expr, function: &FunctionCall) -> Option<Expr> {
     let [value, Expr::Unary(UnaryOperator::Minus, digits)] = function.plain()?[..] else {
         return None;
@@ -108,7 +108,7 @@ fn to_tens(name: &str, expr: &Expr, function: &FunctionCall) -> Option<Expr> {
     Some(operand(&binary(&units, BinaryOperator::Multiply, &unit)))
 }
 
-/// Applies [`standard`] until the root has its usual spelling, and drops its parentheses.
+/// Applies [`standard`] to the root until it no longer changes, and drops outer parentheses.
 pub fn standard_root(expr: &Expr) -> Expr {
     let mut root = expr.unnested().clone();
     while let Ok(Some(next)) = standard(&root) {
@@ -154,7 +154,7 @@ fn standard_call(expr: &Expr, function: &FunctionCall) -> Result<Option<Expr>, C
     })
 }
 
-/// The seconds of a difference between two times.
+/// Rewrites `later - earlier` into an expression for that duration in seconds.
 fn seconds_of(duration: &Expr, keeps_order: bool) -> Option<Expr> {
     let (later, earlier) = operators::difference(duration)?;
     let unit = text("millisecond", duration);
@@ -167,13 +167,14 @@ fn seconds_of(duration: &Expr, keeps_order: bool) -> Option<Expr> {
     Some(operand(&seconds))
 }
 
-/// A regular expression that ignores letter case. Anything but a literal stays, and is refused.
+/// Makes a literal regular expression case-insensitive. Any other expression is returned unchanged,
+/// for the compiler to reject.
 fn caseless(pattern: &Expr) -> Expr {
     let literal = pattern.as_text();
     literal.map_or_else(|| pattern.clone(), |it| text(format!("(?i){it}"), pattern))
 }
 
-/// The tree, in parentheses unless it reads the same beside any operator.
+/// Wraps an expression in parentheses, unless operator precedence cannot affect it.
 pub(super) fn operand(expr: &Expr) -> Expr {
     match expr {
         Expr::Column(_)
@@ -188,7 +189,7 @@ pub(super) fn operand(expr: &Expr) -> Expr {
     }
 }
 
-/// A call at the position of `at`.
+/// Builds a function call with the source position of `at`.
 pub fn call<const N: usize>(name: &str, at: &Expr, arguments: [&Expr; N]) -> Expr {
     Expr::call(name, arguments.map(Expr::clone).into(), at.position())
 }
@@ -200,7 +201,7 @@ fn array(elements: Vec<Expr>) -> Expr {
     }
 }
 
-/// A string literal at the position of `at`.
+/// Builds a string literal with the source position of `at`.
 pub fn text(text: impl Into<String>, at: &Expr) -> Expr {
     Expr::text(text, at.position())
 }

@@ -43,7 +43,7 @@ pub(super) fn binary(
     })
 }
 
-/// `s REGEXP 'pattern'`, and comparisons with `ANY(array)` or `ALL(array)`.
+/// Rewrites `s REGEXP 'pattern'`, and comparisons with `ANY(array)` or `ALL(array)`.
 pub(super) fn predicate(expr: &Expr) -> Option<Expr> {
     let contains = |value: &Expr, array: &Expr| match array.unnested() {
         Expr::Array { elements, .. } if !elements.is_empty() => operand(&Expr::InList {
@@ -97,7 +97,8 @@ pub(super) fn predicate(expr: &Expr) -> Option<Expr> {
     }
 }
 
-/// The path for a key, an index or a path; with `is_list`, for steps such as `'{a,0}'`.
+/// Converts the right operand of a JSON operator (a key, an index or a path) to a JSON path
+/// literal. With `is_list`, the operand is a list of steps such as `'{a,0}'`.
 fn json_path(selector: &Expr, is_list: bool) -> Result<Expr, CompileError> {
     let member = |name: &str| match name.contains('\'') {
         true => format!("[\"{name}\"]"),
@@ -152,8 +153,8 @@ fn is_standard_interval(expr: &Expr) -> bool {
         if interval.units.is_some() && interval.value.as_text().is_some())
 }
 
-/// Turns the sum of a time and `INTERVAL '1 12' DAY TO HOUR` into two sums, since the days of a
-/// time zone differ in length.
+/// Splits the addition of an interval such as `INTERVAL '1 12' DAY TO HOUR` into one addition of
+/// days and one of the rest, since days in a time zone vary in length.
 pub(crate) fn split_interval(expr: &Expr) -> Option<Expr> {
     let Expr::Binary(left, op, right) = expr else {
         return None;
@@ -180,7 +181,7 @@ fn sum(left: &Expr, sign: &BinaryOperator, right: &Expr) -> Option<Expr> {
     }
 }
 
-/// Adds or subtracts the months, the days and the rest in turn, as PostgreSQL does.
+/// Adds or subtracts an interval in steps, as PostgreSQL does: months, days, then the rest.
 fn moved(time: &Expr, sign: &BinaryOperator, interval: Interval) -> Expr {
     let parts = [
         (interval.months, "MONTH"),
@@ -199,7 +200,8 @@ fn moved(time: &Expr, sign: &BinaryOperator, interval: Interval) -> Expr {
     })
 }
 
-/// The later and the earlier operand of `a - b`, unless `b` is a literal number or an interval.
+/// Splits a time difference `a - b` into its later and earlier operands. `None` if `b` is a literal
+/// number, an interval or a product.
 pub(super) fn difference(expr: &Expr) -> Option<(&Expr, &Expr)> {
     let Expr::Binary(left, BinaryOperator::Minus, right) = expr.unnested() else {
         return None;
@@ -221,8 +223,8 @@ fn compared_duration(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Op
     Some(super::binary(&left, *operator, &right))
 }
 
-/// Turns `(a, b) > (1, 2)` into `a > 1 OR (a = 1 AND b > 2)`. That repeats all members but the
-/// last, so those must be columns or literals.
+/// Turns `(a, b) > (1, 2)` into `a > 1 OR (a = 1 AND b > 2)`. This repeats all members but the
+/// last, so they must be columns or literals.
 fn compared_rows(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Option<Expr> {
     use BinaryOperator as Op;
     const MEMBERS_MAX: usize = 8;

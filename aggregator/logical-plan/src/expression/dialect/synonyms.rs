@@ -1,4 +1,4 @@
-//! The functions of other dialects that are short for an expression.
+//! Functions of other SQL dialects that expand to an equivalent expression.
 
 use streamgauge_common::expr::Expr;
 
@@ -8,10 +8,10 @@ use crate::expression::compile::refuse;
 use crate::expression::function::Function;
 use crate::syntax::parse_at;
 
-/// Ends a usage that can take the time zone of its parameter `t`.
+/// The suffix of a signature that accepts an optional time zone for its parameter `t`.
 const WITH_ZONE: &str = "[, zone])";
 
-/// Each usage with its meaning, which names each parameter once.
+/// Pairs of a signature and its expansion. An expansion uses each parameter exactly once.
 #[rustfmt::skip]
 pub const SYNONYMS: &[(&str, &str)] = &[
     ("date_trunc(unit, t, zone)", "date_trunc(unit, with_time_zone(t, zone))"),
@@ -77,10 +77,10 @@ pub const SYNONYMS: &[(&str, &str)] = &[
     ("json_extract_path_text(x, k)", "x ->> k"),
 ];
 
-/// The functions that [`super::standard`] translates by code.
+/// The functions that [`super::standard`] translates in code instead of by an expansion.
 const TRANSLATED: [&str; 2] = ["strftime(t, 'format')", "to_char(t, 'format')"];
 
-/// The functions of other SQL dialects: a call of each, and the expression that it stands for.
+/// The functions of other SQL dialects, as pairs of a signature and its expansion.
 pub fn function_synonyms() -> impl Iterator<Item = (&'static str, &'static str)> {
     SYNONYMS.iter().copied()
 }
@@ -106,7 +106,7 @@ pub fn parameters(usage: &str) -> Vec<&str> {
     list.split(", ").collect()
 }
 
-/// The expression for which a call stands. `None` if it is no synonym.
+/// Expands a call of a synonym into the equivalent expression. `None` if it is not a synonym.
 pub fn meaning(expr: &Expr, name: &str, arguments: &[&Expr]) -> Result<Option<Expr>, CompileError> {
     let has_name = |usage: &&str| name_of(usage).eq_ignore_ascii_case(name);
     for (usage, meaning) in SYNONYMS.iter().filter(|(usage, _)| has_name(usage)) {
@@ -137,7 +137,7 @@ pub fn meaning(expr: &Expr, name: &str, arguments: &[&Expr]) -> Result<Option<Ex
     })
 }
 
-/// Replaces the parameters in a meaning. It does not descend into their arguments.
+/// Replaces the parameters in an expansion by arguments, without descending into the arguments.
 fn substitute(tree: &mut Expr, argument: &dyn Fn(&str) -> Option<Expr>) {
     match tree.as_name().and_then(argument) {
         Some(value) => *tree = value,

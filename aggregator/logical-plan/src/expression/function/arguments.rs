@@ -1,4 +1,4 @@
-//! The arguments of a call as a function's body reads them, and the bound on what it builds.
+//! Typed access to the arguments of a function call, and the size limit on its result.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -18,7 +18,7 @@ use crate::expression::{EvaluationError, Node};
 pub type Fallible<T> = Result<T, EvaluationError>;
 pub type Outcome<'r> = Fallible<Value<'r>>;
 
-/// Positions count the evaluated arguments from 0. They skip the constants.
+/// The evaluated arguments of a call. Positions start at 0 and do not count constant arguments.
 pub struct Arguments<'c, 'r> {
     pub call: &'c Call,
     pub values: &'c [Value<'r>],
@@ -27,7 +27,7 @@ pub struct Arguments<'c, 'r> {
 }
 
 impl<'c, 'r> Arguments<'c, 'r> {
-    /// NULL for an argument that the call omits.
+    /// The argument at position `at`, or NULL if the call omits it.
     pub fn value(&self, at: usize) -> &'c Value<'r> {
         self.values.get(at).unwrap_or(&Value::Null)
     }
@@ -53,7 +53,8 @@ impl<'c, 'r> Arguments<'c, 'r> {
         }
     }
 
-    /// A part of a text argument as the result. It borrows from the record if the argument does.
+    /// Returns the substring that `cut` selects from a string argument, or NULL. The result borrows
+    /// from the record if the argument does.
     pub fn part_of(&self, at: usize, cut: impl Fn(&str) -> Option<&str>) -> Outcome<'r> {
         let part = match self.value(at) {
             Value::String(Cow::Borrowed(text)) => cut(text).map(Cow::Borrowed),
@@ -62,7 +63,7 @@ impl<'c, 'r> Arguments<'c, 'r> {
         Ok(part.map_or(Value::Null, Value::String))
     }
 
-    /// Bytes, or the UTF-8 of a text.
+    /// Reads an argument as bytes. A string gives its UTF-8 encoding.
     pub fn bytes(&self, at: usize) -> Fallible<&'c [u8]> {
         match self.value(at) {
             Value::Bytes(bytes) => Ok(bytes),
@@ -99,19 +100,19 @@ impl<'c, 'r> Arguments<'c, 'r> {
         whole.ok_or_else(|| self.wrong_type(at, "a whole number"))
     }
 
-    /// A whole number as a length. A negative one is 0.
+    /// Reads an integer argument as a length. Negative values become 0.
     #[inline]
     pub fn count(&self, at: usize) -> Fallible<usize> {
         self.whole(at).map(to_count)
     }
 
-    /// The date and time: in UTC, or as a text without an offset has it.
+    /// Reads an argument as a date and time: in UTC, or as written for a string without an offset.
     pub(super) fn written_time(&self, at: usize) -> Fallible<DateTime> {
         let reason = "needs a time: ISO-8601 text, or an epoch number";
         time_of(self.value(at)).ok_or_else(|| self.error(reason))
     }
 
-    /// The constant at this position among the constants, if `pick` takes it.
+    /// Applies `pick` to the constant argument with index `at`. Fails if `pick` returns `None`.
     pub fn constant<T>(&self, at: usize, pick: fn(&'c Constant) -> Option<T>) -> Fallible<T> {
         let constant = self.call.constants.get(at).and_then(pick);
         constant.ok_or_else(|| self.error("needs a constant argument"))
@@ -126,7 +127,8 @@ impl<'c, 'r> Arguments<'c, 'r> {
         order.ok_or_else(|| self.error(incomparable(left, right)))
     }
 
-    /// Like [`Arguments::compare`], for a function that orders its values.
+    /// Like [`Arguments::compare`], but orders numeric strings as numbers, unless an argument is
+    /// declared as STRING.
     #[inline]
     pub fn order(&self, left: &Value<'_>, right: &Value<'_>) -> Fallible<Ordering> {
         match left
@@ -142,7 +144,7 @@ impl<'c, 'r> Arguments<'c, 'r> {
         self.call.arguments.iter().any(Node::is_declared_text)
     }
 
-    /// The order of the elements of an array.
+    /// The key by which an array element is sorted.
     pub fn sort_key<'v>(&self, element: &Value<'v>) -> Value<'v> {
         let number = element
             .spelled_number()
@@ -192,7 +194,8 @@ impl<'c, 'r> Arguments<'c, 'r> {
         self.error(format!("needs {wanted}, got {found}"))
     }
 
-    /// `reason` must hold no data of the record, so that reasons can be counted.
+    /// Builds an error for this call. `reason` must not contain record data, since errors are
+    /// counted by reason.
     pub fn error(&self, reason: impl Into<String>) -> EvaluationError {
         EvaluationError {
             subject: self.call.function.name().to_uppercase(),
@@ -205,12 +208,12 @@ pub fn string(text: impl Into<String>) -> Value<'static> {
     Value::String(Cow::Owned(text.into()))
 }
 
-/// A length or a position as a value.
+/// Converts a length or a position to an integer value.
 pub(super) fn integer(count: usize) -> Value<'static> {
     Value::Int(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-/// A negative number is 0.
+/// Converts a number to a length. Negative numbers become 0.
 pub(super) fn to_count(number: i64) -> usize {
     usize::try_from(number.max(0)).unwrap_or(usize::MAX)
 }

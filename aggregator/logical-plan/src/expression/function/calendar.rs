@@ -1,4 +1,4 @@
-//! Calendar arithmetic for the functions over times. `zone.rs` says on which clock a time is.
+//! Calendar arithmetic for the time functions. `zone.rs` handles time zones.
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
@@ -14,7 +14,7 @@ pub(super) const WEEK_MS: i64 = 7 * DAY_MS;
 /// 1970-01-04. As in Flink, times are rounded to weeks that begin on Sunday.
 const FIRST_SUNDAY_MS: i64 = 3 * DAY_MS;
 
-/// Reads a timestamp, a text that spells one, or milliseconds since the epoch.
+/// Reads a timestamp, a timestamp string, or milliseconds since the epoch.
 pub(super) fn time_of(value: &Value<'_>) -> Option<DateTime> {
     let whole = |number: &Value<'_>| number.as_decimal()?.floor().to_i64();
     from_milliseconds(match value {
@@ -25,17 +25,18 @@ pub(super) fn time_of(value: &Value<'_>) -> Option<DateTime> {
     })
 }
 
-/// Reads a time on 9999-12-31, the usual end of an open period. Event times end a day earlier.
+/// Parses a time on 9999-12-31, the conventional end of an open period. The range of event times
+/// ends a day earlier.
 fn end_of_time(text: &str) -> Option<i64> {
     let text = Some(text).filter(|text| text.starts_with("9999-12-3"))?;
     Some(to_milliseconds(text.trim_end_matches('Z').parse().ok()?))
 }
 
-/// `None` outside the years -9999 to 9999.
+/// Converts epoch milliseconds to a UTC date and time. `None` outside the years -9999 to 9999.
 pub(super) fn from_milliseconds(milliseconds: i64) -> Option<DateTime> {
     match jiff::Timestamp::from_millisecond(milliseconds) {
         Ok(instant) => Some(Offset::UTC.to_datetime(instant)),
-        // This is slower, but also has the first and the last day.
+        // This slower path covers the first and last day, which `jiff::Timestamp` excludes.
         Err(_) => EPOCH
             .checked_add(SignedDuration::from_millis(milliseconds))
             .ok(),
@@ -145,7 +146,7 @@ pub enum TimeUnit {
     Months(i64),
 }
 
-/// From the smallest to the largest.
+/// The units by keyword, from the smallest to the largest.
 pub(super) const UNITS: [(&str, TimeUnit); 9] = [
     ("MILLISECOND", TimeUnit::Milliseconds(1)),
     ("SECOND", TimeUnit::Milliseconds(1000)),
@@ -163,7 +164,7 @@ impl TimeUnit {
         find_keyword(&UNITS, word, "unit")
     }
 
-    /// The length, or for months a lower bound on it.
+    /// The unit's length in milliseconds. For months, this is a lower bound (28 days each).
     pub fn about_ms(self) -> i64 {
         match self {
             TimeUnit::Milliseconds(unit) => unit,
@@ -171,7 +172,7 @@ impl TimeUnit {
         }
     }
 
-    /// The number of whole units; negative if `to` is the earlier time.
+    /// The number of whole units from `from` to `to`, which is negative if `to` is earlier.
     pub fn between(self, from: DateTime, to: DateTime) -> i64 {
         match self {
             TimeUnit::Milliseconds(unit) => (to_milliseconds(to) - to_milliseconds(from)) / unit,
@@ -184,7 +185,7 @@ impl TimeUnit {
         }
     }
 
-    /// A day that the resulting month lacks becomes its last day. `None` if it is out of range.
+    /// Adds `count` units, clamping the day to the end of a shorter month. `None` if out of range.
     pub fn add(self, time: DateTime, count: i64) -> Option<DateTime> {
         let sum = match self {
             TimeUnit::Milliseconds(unit) => {
@@ -212,7 +213,7 @@ impl TimeUnit {
         }
     }
 
-    /// The first start of a unit that is not before the time.
+    /// Rounds a time up to the next start of a unit, unless it is already at one.
     pub(super) fn ceil(self, time: DateTime) -> Option<DateTime> {
         let floor = self.floor(time)?;
         self.add(floor, i64::from(floor < time))
@@ -223,7 +224,7 @@ pub(super) fn month_number(time: DateTime) -> i64 {
     i64::from(time.year()) * 12 + i64::from(time.month())
 }
 
-/// The keyword of a unit or a field that is written in quotes, in the plural or abbreviated.
+/// Normalises the name of a unit or field, which may be quoted, plural or abbreviated.
 pub fn keyword_of(written: &str) -> String {
     let word = written.trim_matches(['\'', '"']);
     unit_named(word).map_or_else(|| singular(word), str::to_owned)

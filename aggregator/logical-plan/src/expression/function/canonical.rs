@@ -1,7 +1,7 @@
 //! The canonical JSON text of arrays and objects, so that equal values are equal keys.
 //!
-//! That text has no white space, numbers and strings as results have them, and members sorted by
-//! name. The fields of a row of a known type are in their declared order.
+//! Canonical text has no white space, formats numbers and strings as in results, and sorts members
+//! by name. The fields of a row with a known type keep their declared order.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::value::{Value, write_json_string};
@@ -12,14 +12,14 @@ use super::order::DEPTH_MAX;
 use super::{Call, Function, Parameter, Returns};
 use crate::expression::Node;
 
-/// An array or an object in its canonical spelling. `None` for any other value.
+/// Returns an array or an object as canonical JSON. `None` for any other value.
 #[inline]
 pub fn canonical_value(value: &Value<'_>) -> Option<Value<'static>> {
     canonical(value, &DeclaredType::Unknown)
 }
 
 impl Call {
-    /// The same value, in its canonical spelling if it is an array or an object.
+    /// Builds a call that converts an array or object to canonical JSON and keeps other values.
     pub fn canonical(value: Node) -> Node {
         static KEY: Function =
             Function::new("key(x)", &[Parameter::Element], Returns::Alike, |call| {
@@ -31,7 +31,7 @@ impl Call {
         Call::typed(&KEY, vec![value], Vec::new(), declared)
     }
 
-    /// True for the calls that give an array, a map or a row the bytes by which it is compared.
+    /// True for the internal calls that turn an array, a map or a row into a comparison key.
     pub(crate) fn is_key(&self) -> bool {
         matches!(self.function.name(), "key" | "comparison")
     }
@@ -77,7 +77,7 @@ fn append(json: &str, declared: &DeclaredType, depth: usize, out: &mut String) {
     out.push(if is_object { '}' } else { ']' });
 }
 
-/// A double is written with an exponent, since `1e300` would grow to hundreds of digits.
+/// Appends a scalar. Doubles use an exponent, since `1e300` would take hundreds of digits.
 fn append_value(json: &str, out: &mut String) {
     match value_of(json) {
         Value::Double(number) if number.is_finite() && number != 0.0 => {

@@ -1,4 +1,4 @@
-//! `||` of operands that may be arrays. Their values decide between an array and a text.
+//! `||` for operands that may be arrays. The runtime values select array or string concatenation.
 
 use std::cmp::Ordering;
 
@@ -29,12 +29,12 @@ static OF_ANY: Function = Function::with_body(
 .syntax("||");
 
 impl Call {
-    /// `||` of operands whose types say that the result is an array.
+    /// Builds `||` for operands whose types show that the result is an array.
     pub(crate) fn concatenation_of_arrays(operands: [Node; 2]) -> Node {
         Call::node(&OF_ARRAYS, operands.into(), Vec::new())
     }
 
-    /// `||` of any other operands that may be arrays. See [`Constant::TextTypes`].
+    /// Builds `||` for operands that may be arrays or strings. See [`Constant::TextTypes`].
     pub fn concatenation(operands: [Node; 2], types: [Option<DeclaredType>; 2]) -> Node {
         let constants = vec![Constant::TextTypes(types)];
         Call::typed(&OF_ANY, operands.into(), constants, DeclaredType::Unknown)
@@ -54,7 +54,7 @@ impl Arguments<'_, '_> {
             && !self.values.iter().any(is_text)
     }
 
-    /// The elements of both operands. An operand with fewer dimensions than the other is one
+    /// Concatenates two arrays. An operand with fewer dimensions than the other becomes one
     /// element.
     pub(crate) fn concatenated_arrays(&self) -> Outcome<'static> {
         let array = |at| json_of(self.value(at)).filter(|json| json.starts_with('['));
@@ -75,7 +75,7 @@ impl Arguments<'_, '_> {
         self.array(all)
     }
 
-    /// The text of an operand whose type has a spelling of its own. `None` for any other.
+    /// Formats an operand as text by its declared type. `None` if the type needs no special format.
     pub(crate) fn typed_text(&self, at: usize) -> Option<Outcome<'static>> {
         let Some(Constant::TextTypes(types)) = self.call.constants.first() else {
             return None;
@@ -86,7 +86,8 @@ impl Arguments<'_, '_> {
     }
 }
 
-/// Goes by the first elements that are not NULL. An array without any fits beside all others.
+/// Compares the nesting depths of two arrays by following their first non-NULL elements. An array
+/// without such an element compares equal to any other.
 fn compare_dimensions<'j>(mut left: &'j str, mut right: &'j str) -> Ordering {
     let first = |array: &'j str| {
         let mut elements = children(array)?.into_iter().map(|(_, json)| json);

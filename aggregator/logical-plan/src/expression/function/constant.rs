@@ -29,19 +29,19 @@ pub enum Constant {
     Choice(&'static str),
     /// The clause `ABSENT ON NULL` (true) or `NULL ON NULL`.
     AbsentOnNull(bool),
-    /// The target of a conversion that the compiler has added.
+    /// The target form of a time conversion that the compiler has added.
     TimeForm(TimeForm),
-    /// The source of such a conversion.
+    /// The source or target type of a conversion that the compiler has added.
     Type(DeclaredType),
-    /// For each operand of `||`, the type as which it is written in a text, unless that is JSON's.
+    /// For each operand of `||`, the type by which to format it as text. `None` formats it as JSON.
     TextTypes([Option<DeclaredType>; 2]),
-    /// The type of the innermost elements of an array, the number of arrays around them, and
-    /// whether a failure gives NULL.
+    /// For an array cast: the innermost element type, the nesting depth, and whether a failure
+    /// gives NULL.
     Elements(CastTarget, usize, bool),
     Width(Interval),
-    /// Stands for all arguments but the first.
+    /// The literal subnets of `ip_in_subnet`, which replace all arguments after the first.
     Subnets(Subnets),
-    /// The zone in which the call computes.
+    /// The time zone in which the call is evaluated.
     Zone(TimeZone),
     /// The result is a wall-clock time if the argument is one.
     KeepsWallClock,
@@ -71,7 +71,8 @@ impl Constant {
             Parameter::Choice(choices) => Constant::Choice(choose(choices, argument)?),
             Parameter::LiteralZone => Constant::Zone(read_zone(literal()?)?),
             Parameter::Width => Constant::Width(read_width(argument)?),
-            // A zone may also come from the record, so a literal is only checked.
+            // Only validate a literal zone. It does not become a constant, since this argument may
+            // also come from the record.
             Parameter::Zone => {
                 return match argument.as_text() {
                     Some(name) => read_zone(name).map(|_| None),

@@ -1,5 +1,5 @@
-//! The conversions that the compiler adds (`compile/coerce.rs`): of times to one form, and of typed
-//! values to the text that Flink gives them. Also the casts of arrays.
+//! The conversions that the compiler adds (`compile/coerce.rs`): times to a common form, and typed
+//! values to text in Flink's format. Also array casts.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::timestamp::clock::{is_wall_clock, local_text, offset_ms};
@@ -14,17 +14,17 @@ use super::{Call, Constant, Function, Parameter, Returns};
 use crate::expression::compute::cast;
 use crate::expression::{CastTarget, Node};
 
-/// A spelling of times in which equal times have equal bytes. Where the first three meet, the last
-/// of them applies.
+/// A canonical representation of times, in which equal times have equal bytes. When `Date`, `Local`
+/// and `Utc` are mixed, the one declared last applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TimeForm {
-    /// `2026-03-02` at midnight, and otherwise like `Utc`.
+    /// A date such as `2026-03-02` if the time is midnight, and otherwise like `Utc`.
     Date,
     /// `2026-03-02 10:01:00`, as Flink's JSON format writes a timestamp without a zone.
     Local,
-    /// A [`Value::Timestamp`], or its text with further digits if there are any.
+    /// A [`Value::Timestamp`], or its text form if the time has sub-millisecond digits.
     Utc,
-    /// Like `Utc`, but any number is a time, if only in milliseconds of 1970.
+    /// Like `Utc`, but a number that is not otherwise a time is read as epoch milliseconds.
     JoinKey,
     /// See [`Value::sortable_time`]. Numbers stay numbers.
     Sortable,
@@ -32,15 +32,16 @@ pub enum TimeForm {
     SortableOrNumber,
     /// See [`Value::sortable_for_max`].
     SortableForMax,
-    /// Like `Utc` for an epoch time and for [`Value::open_end`]. Any other text stays as it is.
+    /// Like `Utc` for an epoch time and for [`Value::open_end`]. Other strings are unchanged.
     Epoch,
-    /// Like `Epoch`. The unit of any other number is unknown, so it becomes a value that no
-    /// function takes for a time. 0 is the same in all units, and 20260302 is a date.
+    /// Like `Epoch`, but a number that is not an epoch time becomes a value that all time functions
+    /// reject, since its unit is unknown. The exceptions are 0, which is the same in all units, and
+    /// dates such as 20260302.
     OnlyEpoch,
 }
 
 impl TimeForm {
-    /// `None` if the value is no time, and stays as it is.
+    /// Converts a time to this form. `None` if the value is not a time and needs no conversion.
     pub fn convert(self, value: &Value<'_>) -> Option<Value<'static>> {
         match self {
             TimeForm::Sortable => return value.sortable_time(),
@@ -56,7 +57,8 @@ impl TimeForm {
         }
         let digits;
         let (time, below) = match (Epoch::of(value), self) {
-            // The other side of a join may be the time field, which has only milliseconds.
+            // Truncate to milliseconds, since the other side of a join may be the time field, which
+            // has no finer precision.
             (Some(epoch), TimeForm::JoinKey) => (epoch.milliseconds, ""),
             (Some(epoch), _) => {
                 digits = epoch.below_millisecond();
@@ -68,7 +70,7 @@ impl TimeForm {
                 let Some(number) = value.to_number() else {
                     return Some((any()?, ""));
                 };
-                // Such as 20260302100100.
+                // First try the number as the digits of a date, such as 20260302100100.
                 let date = TimeReading::default().read(&number, -1).ok();
                 Some((date.or(any().filter(|_| self == TimeForm::JoinKey))?, ""))
             })?,
@@ -86,7 +88,7 @@ impl TimeForm {
 }
 
 impl Call {
-    /// The array with its times in one form.
+    /// Builds a call that converts the times in an array to `form`.
     pub(crate) fn times_in_form(array: Node, form: TimeForm) -> Node {
         static TIMES: Function = Function::new(
             "array(times)",
@@ -103,8 +105,8 @@ impl Call {
         Call::node(&TIMES, vec![array], vec![Constant::TimeForm(form)])
     }
 
-    /// The series that a record's key names. The key of a result also has its window or its row's
-    /// id, which are left out.
+    /// Builds a call that identifies a series by the record's key. For the key of a job's result,
+    /// it leaves out the window bounds and the row's time and id.
     pub(crate) fn series_of_key(key: Node) -> Node {
         const OF_RESULT: [&str; 4] = ["window_start", "window_end", "row_time", "row_id"];
         static SERIES: Function = Function::new(
@@ -124,7 +126,7 @@ impl Call {
         Call::node(&SERIES, vec![key], Vec::new())
     }
 
-    /// See [`Constant::Elements`].
+    /// Builds a call that casts the elements of an array. See [`Constant::Elements`].
     pub fn cast_of_array(array: Node, target: CastTarget, levels: usize, is_lenient: bool) -> Node {
         static CAST: Function =
             Function::new("cast(array)", &[Parameter::Array], Returns::Array, |call| {
@@ -146,7 +148,7 @@ impl Call {
         Call::typed(&CAST, vec![array], constants, declared)
     }
 
-    /// The text of a value of this type, as in Flink's `CAST(x AS STRING)`.
+    /// Builds a call that formats a value of type `declared` like Flink's `CAST(x AS STRING)`.
     pub(crate) fn text_of(value: Node, declared: DeclaredType) -> Node {
         static TEXT: Function =
             Function::new("cast(x)", &[Parameter::Element], Returns::Text, |call| {
@@ -222,7 +224,7 @@ impl Arguments<'_, '_> {
         self.append(out, &text)
     }
 
-    /// Appends `[1, 2]`, `{a=1, b=2}` or `(1, 2)`.
+    /// Appends an array as `[1, 2]`, a map as `{a=1, b=2}`, or a row as `(1, 2)`.
     fn append_nested(&self, out: &mut String, json: &str, declared: &DeclaredType) -> Fallible<()> {
         let members = children(json).unwrap_or_default();
         let of_members = members.iter().map(|it| (it.0, it.1, declared.element()));
@@ -249,7 +251,7 @@ impl Arguments<'_, '_> {
     }
 }
 
-/// The text of Java's `Double.toString`.
+/// Formats a double like Java's `Double.toString`.
 fn double_text(number: f64) -> String {
     if !number.is_finite() {
         return Value::Double(number).to_json().replace('"', "");

@@ -1,4 +1,4 @@
-//! The definition of a function: one entry of the table.
+//! The definition of a scalar function: one entry of the function table.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -6,30 +6,30 @@ use std::ops::RangeInclusive;
 use super::arguments::{Arguments, Outcome};
 use crate::expression::StaticType;
 
-/// The most arguments of a call.
+/// The maximum number of arguments in a call.
 pub(crate) const ARGUMENTS_MAX: usize = 64;
-/// Literal subnets are not evaluated for a row, so a call can have more of them.
+/// The higher argument limit for a list of subnets, whose literals are not evaluated per row.
 const SUBNETS_MAX: usize = 10_000;
 
 type Compute = for<'r> fn(&Arguments<'_, 'r>) -> Outcome<'r>;
 
 /// A scalar function with one signature. Entries with the same name are overloads.
 pub struct Function {
-    /// A call with the names of its parameters. It identifies the entry.
+    /// The signature with parameter names, such as `mod(x, y)`. It uniquely identifies the entry.
     pub usage: &'static str,
     pub aliases: &'static [&'static str],
     /// The name in messages, for a form that has its own syntax and cannot be called by name.
     keyword: Option<&'static str>,
     pub parameters: &'static [Parameter],
-    /// The number of last parameters that a call may omit.
+    /// The number of trailing parameters that a call may omit.
     optional: usize,
-    /// The number of last parameters that a call may repeat.
+    /// The number of trailing parameters that a call may repeat.
     repeated: usize,
-    /// The SQL literals that stand for the last parameters if a call omits them.
+    /// The default values of the trailing parameters, as SQL literals.
     pub defaults: &'static [&'static str],
     pub returns: Returns,
     pub body: Body,
-    /// The result is NULL if one of this many first evaluated arguments is.
+    /// The number of leading evaluated arguments for which a NULL makes the result NULL.
     pub(in crate::expression) strict_arguments: usize,
     pub flink: Flink,
     pub summary: &'static str,
@@ -39,9 +39,9 @@ pub struct Function {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parameter {
-    /// A single value that may become the result.
+    /// A scalar that may be returned as the result, as in `coalesce`.
     Alike,
-    /// Like `Alike`, and compared by size.
+    /// Like `Alike`, but the arguments are also compared by order, as in `greatest`.
     Ordered,
     Condition,
     Text,
@@ -49,7 +49,7 @@ pub enum Parameter {
     AsText,
     Bytes,
     Number,
-    /// A number. Over results, zero makes the result NULL.
+    /// A number. In an expression over aggregation results, zero makes the result NULL.
     Divisor,
     /// A whole number: INT in Flink.
     Integer,
@@ -59,7 +59,7 @@ pub enum Parameter {
     LongOrText,
     /// The position in an array, or the key in a map.
     Subscript,
-    /// A timestamp, a text that spells one, or an epoch number: see `compile/epochs.rs`.
+    /// A timestamp, a timestamp string, or an epoch number: see `compile/epochs.rs`.
     Time,
     /// The name of a time zone.
     Zone,
@@ -67,7 +67,7 @@ pub enum Parameter {
     Subnet,
     /// A text that holds JSON, an object or an array.
     Json,
-    /// An array or an object, or a text that holds one.
+    /// An array or an object, or a string with the JSON of one.
     Collection,
     Array,
     Map,
@@ -76,13 +76,13 @@ pub enum Parameter {
     /// A value of any type that is written as JSON.
     Serialized,
 
-    // The rest must be literals, and become a `Constant`.
+    // The remaining parameters must be literals, and are compiled to a `Constant`.
     /// A regular expression.
     Pattern,
     JsonPath,
-    /// A pattern for writing times.
+    /// A pattern for formatting times.
     OutputFormat,
-    /// A pattern for reading times.
+    /// A pattern for parsing times.
     InputFormat,
     PrintfFormat,
     /// A keyword such as `HOUR`, as the unit of a duration.
@@ -107,9 +107,9 @@ pub enum Returns {
     Number,
     Double,
     Text,
-    /// A text that often spells a number, so that it has no static type.
+    /// A string that often contains a number, so it has no static type.
     Scalar,
-    /// A text that may spell a time.
+    /// A string that may contain a time.
     TimeText,
     /// A text such as `2026-03-02`.
     Date,
@@ -121,7 +121,7 @@ pub enum Returns {
     Element,
     /// An object or an array that is cast to text.
     JsonText,
-    /// Like `JsonText`, but as a [`Parameter::Serialized`] it is embedded and not quoted.
+    /// Like `JsonText`, but embedded without quotes when passed to a [`Parameter::Serialized`].
     Json,
 }
 
@@ -131,28 +131,28 @@ pub enum Body {
     Values(Compute),
     /// Evaluates the arguments only up to the first that is not NULL.
     FirstNotNull,
-    /// Shares its code and its bound with `||`.
+    /// String concatenation, with the same implementation and size limit as `||`.
     Concat,
     /// Like `Concat`, unless the values are arrays: see `concatenation.rs`.
     ConcatAny,
     /// Compiles to a CASE.
     Case,
-    /// Compiles to a column of the record.
+    /// Compiles to a read of a record header.
     Header,
 }
 
-/// The spelling of a call in Flink SQL.
+/// How a call is written in Flink SQL.
 #[derive(Clone, Copy, Debug)]
 pub enum Flink {
     SameName,
     Named(&'static str),
-    /// `{0}` stands for the first argument, and so on.
+    /// A template in which `{0}` is replaced by the first argument, and so on.
     Template(&'static str),
-    /// The text before the arguments, the separators between them in rotation, and the text after.
+    /// A prefix, the separators to cycle through between the arguments, and a suffix.
     Joined(&'static str, &'static [&'static str], &'static str),
-    /// Makes the call from its arguments. `None` if Flink cannot compute it for these.
+    /// Builds the SQL from the arguments' SQL. Returns `None` if Flink cannot express this call.
     Computed(fn(&[String]) -> Option<String>),
-    /// The translation depends on the kind of time that it gets: see `flink-export/time.rs`.
+    /// The translation depends on the time type of the arguments: see `flink-export/time.rs`.
     OfTimes,
     /// The translation depends on the arguments' types or literals: see `flink-export/call.rs`.
     OfArguments,
@@ -160,8 +160,8 @@ pub enum Flink {
 }
 
 impl Function {
-    /// A function that is NULL if any argument is, and that Flink knows by the same name. `usage`
-    /// begins with its name.
+    /// Defines a function that returns NULL if any argument is NULL, and has the same name in
+    /// Flink. `usage` begins with that name.
     pub const fn new(
         usage: &'static str,
         parameters: &'static [Parameter],
@@ -199,7 +199,7 @@ impl Function {
         self
     }
 
-    /// Marks a form that only `syntax.rs` selects.
+    /// Marks a function with special syntax, which `syntax.rs` selects instead of a name lookup.
     pub const fn syntax(mut self, keyword: &'static str) -> Function {
         self.keyword = Some(keyword);
         self
@@ -220,7 +220,7 @@ impl Function {
         self
     }
 
-    /// Lets the body see NULL in the evaluated arguments from this position on.
+    /// Passes NULL arguments from `position` on to the body, instead of returning NULL.
     pub(super) const fn accepts_null_from(mut self, position: usize) -> Function {
         self.strict_arguments = position;
         self
@@ -252,7 +252,7 @@ impl Function {
         own.into_iter().chain(self.aliases.iter().copied())
     }
 
-    /// Like a search in [`Function::names`], in any letter case, but mostly ends at one byte.
+    /// True if [`Function::names`] has `name`, ignoring case. The first byte rejects most names.
     pub fn is_named(&self, name: &str) -> bool {
         let initial = |text: &str| text.bytes().next().map(|it| it.to_ascii_lowercase());
         (initial(self.usage) == initial(name) || !self.aliases.is_empty())
@@ -269,12 +269,12 @@ impl Function {
         count - self.optional..=most
     }
 
-    /// The parameter of each argument in turn.
+    /// The parameter for each argument position. Endless if parameters repeat.
     pub fn parameters(&self) -> impl Iterator<Item = Parameter> {
         (0..).map_while(|at| self.parameter(at))
     }
 
-    /// The parameter of one argument, in constant time. A call may have thousands.
+    /// The parameter for argument `at`. Takes constant time, since a call may have thousands.
     pub fn parameter(&self, at: usize) -> Option<Parameter> {
         let fixed = self.parameters.len() - self.repeated;
         let at = match at.checked_sub(fixed) {
@@ -328,7 +328,7 @@ impl Parameter {
 }
 
 impl Returns {
-    /// Results have times as text, so that is their static type.
+    /// The static type of the result. Times count as strings, since results write them as text.
     pub fn static_type(self) -> StaticType {
         use Returns::*;
         match self {

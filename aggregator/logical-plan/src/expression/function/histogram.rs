@@ -18,7 +18,7 @@ use super::nested::{json_of, unescaped, value_of};
 use super::{Call, Function, Parameter, Returns};
 use crate::expression::Node;
 
-/// The fields for which the `*` of `histogram_increase(*)` stands.
+/// The fields to which the `*` of `histogram_increase(*)` expands.
 pub const POINT_FIELDS: [&str; 19] = [
     "name",
     "attributes",
@@ -40,7 +40,7 @@ pub const POINT_FIELDS: [&str; 19] = [
     "positive",
     "negative",
 ];
-/// So many of the first of them are in every point.
+/// The number of leading `POINT_FIELDS` that every point has.
 pub const COMMON_POINT_FIELDS: usize = 3;
 
 const NO_HISTOGRAM: &str = Fault::NoHistogram.text();
@@ -48,18 +48,20 @@ const NO_POINT: &str = "needs a histogram or a _bucket series with le; select th
 
 type Reading<T> = Result<T, &'static str>;
 
-/// How a call reads its points. A list of labels has commas, and `*` at the end of a prefix.
+/// Options for reading points. Label lists are comma-separated, and a trailing `*` matches a
+/// prefix.
 #[derive(Clone, Copy, Default)]
 struct Options<'c> {
     needs_delta: bool,
     replica_labels: &'c str,
     sparse_labels: &'c str,
-    /// True if FILTER leaves the point out. It then only shows that its family was scraped.
+    /// True if FILTER excludes the point. It then only records that its metric family was scraped.
     is_left_out: bool,
 }
 
 impl Call {
-    /// The [`Point`] of `histogram_increase`. The arguments are an object, or the [`POINT_FIELDS`].
+    /// Builds a call that encodes a [`Point`] for `histogram_increase`. The arguments are one
+    /// object, or the [`POINT_FIELDS`].
     pub(crate) fn histogram_point(arguments: Vec<Node>) -> Node {
         static POINT: Function = Function::new(
             "histogram_increase(field, …)",
@@ -72,7 +74,8 @@ impl Call {
         Call::node(&POINT, arguments, Vec::new())
     }
 
-    /// The same after three more arguments: `replica_labels`, `sparse_labels` and the FILTER.
+    /// Like `histogram_point`, with three leading arguments: `replica_labels`, `sparse_labels` and
+    /// the FILTER.
     pub(crate) fn histogram_point_with_labels(arguments: Vec<Node>) -> Node {
         static POINT: Function = Function::new(
             "histogram_increase(replica_labels, sparse_labels, filter, field, …)",
@@ -96,7 +99,7 @@ impl Call {
         Call::node(&POINT, arguments, Vec::new())
     }
 
-    /// The [`Point`] of `histogram_merge`.
+    /// Builds a call that encodes a delta histogram as a [`Point`] for `histogram_merge`.
     pub(crate) fn delta_histogram(arguments: Vec<Node>) -> Node {
         static DELTA: Function = Function::new(
             "histogram_merge(h)",
@@ -139,7 +142,7 @@ fn point(call: &Arguments<'_, '_>, values: &[Value<'_>], options: Options<'_>) -
 struct Fields<'v>(Vec<(Cow<'v, str>, Value<'v>)>);
 
 impl<'v> Fields<'v> {
-    /// `None` unless the value is an object, or a text that holds one.
+    /// Parses the members of an object, or of a string with its JSON. `None` for other values.
     fn of(value: &'v Value<'_>) -> Option<Fields<'v>> {
         let json = json_of(value).filter(|json| json.starts_with('{'))?;
         let members = children(json)?.into_iter();
@@ -152,7 +155,7 @@ impl<'v> Fields<'v> {
         found.map_or(&Value::Null, |(_, value)| value)
     }
 
-    /// Removes the members in a list of labels, and returns their encoded values.
+    /// Removes the members that match a comma-separated label list. Returns their encoded values.
     fn remove(&mut self, labels: &str) -> Vec<u8> {
         let mut values = Vec::new();
         for label in labels.split(',').map(str::trim) {
@@ -180,7 +183,7 @@ impl<'v> Fields<'v> {
         self.get(name).to_number()?.to_f64()
     }
 
-    /// A missing field is 0, as in OTLP.
+    /// Reads a numeric field. A missing field is 0, as in OTLP.
     fn number_or_zero(&self, name: &str) -> Option<f64> {
         self.number(name).or((!self.has(name)).then_some(0.0))
     }
@@ -194,7 +197,7 @@ impl<'v> Fields<'v> {
         checked_count(self.number_or_zero(name))
     }
 
-    /// A missing array is empty.
+    /// Reads an array of numbers. A missing field gives an empty array.
     fn numbers(&self, name: &str) -> Reading<Vec<f64>> {
         const WRONG: &str = "needs bounds and bucket_counts that are arrays of numbers";
         let elements = match self.get(name) {
@@ -220,7 +223,7 @@ impl<'v> Fields<'v> {
         Ok(time.transpose()?.map(to_milliseconds))
     }
 
-    /// `None` if there are no fields for buckets.
+    /// Reads an exponential or explicit-bucket histogram. `None` if there are no bucket fields.
     fn histogram(&self) -> Reading<Option<Histogram>> {
         let (unit, sum) = (self.text("unit").to_owned(), self.number("sum"));
         let buckets = if self.has("scale") {
@@ -252,7 +255,7 @@ impl<'v> Fields<'v> {
         }))
     }
 
-    /// NULL for the marker that ends a series.
+    /// Encodes the fields as a `Point`. Returns NULL for a stale marker, which ends a series.
     fn point(&self, options: Options<'_>) -> Reading<Value<'static>> {
         let needs_delta = options.needs_delta;
         let mut attributes = Fields::of(self.get("attributes")).unwrap_or_default();
@@ -289,7 +292,8 @@ impl<'v> Fields<'v> {
                 if kind == Kind::Bucket && le.is_finite() {
                     return Ok(Value::Null);
                 }
-                // Another series, without observations, stands in for this one.
+                // Replace the excluded point by one without observations, under a different series
+                // id.
                 let histogram = Histogram::of_count(String::new(), None, 0.0);
                 let point = Point {
                     provenance,
@@ -322,7 +326,7 @@ impl<'v> Fields<'v> {
             && (self.text("type").ends_with("histogram") || attributes.has("le") || is_sample)
     }
 
-    /// The order of attributes does not make another series.
+    /// Hashes the name, scope, attributes and resource into a series id, ignoring attribute order.
     fn series(&self, attributes: Fields<'_>) -> [u8; 16] {
         let mut bytes = Vec::new();
         self.get("name").encode(&mut bytes);

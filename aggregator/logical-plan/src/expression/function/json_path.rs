@@ -1,4 +1,4 @@
-//! Paths into JSON: a text that holds it, an object or a list.
+//! JSON path lookups in a JSON string, an object or a list.
 
 use std::borrow::Cow;
 
@@ -21,8 +21,8 @@ impl PartialEq for JsonPath {
 }
 
 impl JsonPath {
-    /// `lax` and `strict` mean the same: by default, Flink too gives NULL for what is missing and
-    /// for an error.
+    /// Parses a path. The modes `lax` and `strict` are equivalent here: by default, Flink also
+    /// returns NULL both for a missing value and for an error.
     pub fn parse(text: &str) -> Result<JsonPath, String> {
         let (mode, mut rest) = text.trim().split_once('$').unwrap_or(("none", ""));
         if !["", "lax", "strict"].contains(&&*mode.trim().to_ascii_lowercase()) {
@@ -59,7 +59,7 @@ impl JsonPath {
             .map_or(Value::Null, |json| value_of(&json).into_owned())
     }
 
-    /// The content of the string at the path, or the JSON of any other value but `null`.
+    /// The value at the path as text: a string without quotes, or other JSON. `null` gives NULL.
     pub fn text(&self, document: &Value<'_>) -> Value<'static> {
         match self.find(document).filter(|json| json != "null") {
             Some(json) if json.starts_with('"') => value_of(&json).into_owned(),
@@ -88,7 +88,7 @@ impl JsonPath {
     }
 }
 
-/// Takes one step off the front of a path.
+/// Parses the first step of a path, and returns it with the rest of the path.
 fn next_step(path: &str) -> Option<(PathStep, &str)> {
     if let Some(inside) = path.strip_prefix(".[").or(path.strip_prefix('[')) {
         let inside = inside.trim_start();

@@ -3,8 +3,8 @@
 //! A function is one entry in `table/`. The compiler, the evaluator, the reference page, the test
 //! of its example and the Flink export all read that entry.
 //!
-//! A body depends on its arguments alone, and gives the same bits on every broker: merge replays
-//! its log on any of them.
+//! A function must depend only on its arguments and give bit-identical results on every broker,
+//! since any broker may replay a job's merge log.
 
 pub mod arguments;
 pub(crate) mod calendar;
@@ -56,7 +56,7 @@ pub(super) use table::{Subnets, read_address, read_subnet};
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
     pub function: &'static Function,
-    /// The arguments that need not be literals.
+    /// The non-constant arguments, which may read the record.
     pub arguments: Vec<Node>,
     /// The arguments that were read when the call was compiled, such as patterns.
     pub constants: Vec<Constant>,
@@ -87,7 +87,8 @@ impl Call {
         }
     }
 
-    /// A call that the compiler adds, and whose arguments need no conversion.
+    /// Builds a compiler-generated call with a known result type, so its arguments are not
+    /// converted.
     fn typed(
         function: &'static Function,
         arguments: Vec<Node>,
@@ -102,7 +103,8 @@ impl Call {
         }))
     }
 
-    /// One value for the arguments of `count(DISTINCT a, b)`. It is NULL if any of them is.
+    /// Builds a call that encodes the arguments of `count(DISTINCT a, b)` as one value, or NULL if
+    /// any of them is NULL.
     pub fn tuple(arguments: Vec<Node>) -> Node {
         static TUPLE: Function = Function::new(
             "count(a, b, …)",
@@ -120,8 +122,8 @@ impl Call {
         Call::node(&TUPLE, arguments, Vec::new())
     }
 
-    /// An element of a sorted list with its keys, as `accumulator/multiset.rs` describes it. The
-    /// arguments are the element, and then the flags and the value of each key.
+    /// Builds a call that encodes a list element with its sort keys, in the format described in
+    /// `accumulator/multiset.rs`. The arguments are the element, then each key's flags and value.
     pub(super) fn sort_entry(arguments: Vec<Node>) -> Node {
         static ENTRY: Function = Function::new(
             "order(element, flags, key, …)",
@@ -146,8 +148,8 @@ impl Call {
         Call::node(&ENTRY, arguments, Vec::new())
     }
 
-    /// The [`series_value`] of a counter. The arguments are its start, with `has_replica` its
-    /// replica, and its names.
+    /// Builds a call that encodes the [`series_value`] of a counter. The arguments are its start
+    /// time, its replica if `has_replica`, and the values that identify the series.
     pub fn series(arguments: Vec<Node>, has_replica: bool) -> Node {
         fn series(call: &Arguments<'_, '_>, has_replica: bool) -> arguments::Outcome<'static> {
             let start = (!call.value(0).is_null()).then(|| call.time(0));
@@ -186,7 +188,7 @@ pub struct Signature {
     pub arguments: RangeInclusive<usize>,
 }
 
-/// The names of all scalar functions, including aliases.
+/// The signatures of all scalar functions, with one for each name or alias.
 pub fn scalar_functions() -> impl Iterator<Item = Signature> {
     Function::all().flat_map(|function| {
         function.names().filter_map(move |name| {
@@ -202,12 +204,12 @@ pub fn scalar_functions() -> impl Iterator<Item = Signature> {
 pub struct FunctionReference {
     /// The section of the reference page, such as `string`.
     pub section: &'static str,
-    /// A call with the names of its parameters.
+    /// The signature with parameter names, such as `mod(x, y)`.
     pub usage: &'static str,
     pub aliases: &'static [&'static str],
     /// The description of the result, in Markdown.
     pub summary: &'static str,
-    /// An expression that reads no field.
+    /// An example call that reads no record field.
     pub example: &'static str,
     /// The value of the example, as JSON.
     pub result: &'static str,
@@ -231,7 +233,7 @@ pub fn scalar_function_reference() -> impl Iterator<Item = FunctionReference> {
 }
 
 impl Function {
-    /// True if the result is NULL for an argument that is no time.
+    /// True for the functions that parse a time, and return NULL if the argument is not one.
     pub(crate) fn parses_time(&self) -> bool {
         self.parameters()
             .take(2)

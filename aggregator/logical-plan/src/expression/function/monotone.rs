@@ -5,12 +5,13 @@ use super::time_format::TimeFormat;
 use super::{Call, Constant, Parameter, TimeUnit};
 
 impl Call {
-    /// True if the result is monotone in this argument, away from the changes of a zone's offset.
+    /// True if the result is monotone in this argument, except near a change of the zone's offset.
     pub(crate) fn is_monotone_in(&self, argument: usize) -> bool {
         let has = |is_meant: &dyn Fn(&Constant) -> bool| self.constants.iter().any(is_meant);
         let mut parameters = self.function.parameters.iter();
         let takes_time = parameters.any(|it| matches!(it, Parameter::Time));
-        // A month after noon on 30 January is later than a month after the next morning.
+        // Month arithmetic is not monotone: noon on 30 January plus a month is later than the
+        // morning of 31 January plus a month.
         let is_in_months = has(&|it| matches!(it, Constant::Unit(TimeUnit::Months(_))));
         match (self.function.name(), argument) {
             ("CAST" | "floor" | "ceil" | "to_timestamp" | "to_date" | "unix_timestamp", 0) => {

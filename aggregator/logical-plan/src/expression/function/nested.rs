@@ -1,4 +1,4 @@
-//! Takes arrays and maps apart, and builds them. As values they are JSON texts.
+//! Reads and builds arrays and maps, which are represented as JSON text.
 
 use std::borrow::{Borrow, Cow};
 
@@ -9,17 +9,17 @@ use streamgauge_formats::decode::{child_count, children, compact, unescape};
 
 use super::arguments::{Arguments, Fallible, Outcome};
 
-/// The entries of a map in their order. A repeated key has its first place and its last value.
+/// The entries of a map in order. A repeated key keeps its first position and its last value.
 pub type Entries<'v> = IndexMap<Cow<'v, str>, Value<'v>>;
 
 impl<'c> Arguments<'c, '_> {
-    /// The elements of an array, or of a text that holds one.
+    /// Reads the elements of an array argument, which may also be a JSON string.
     pub fn elements(&self, at: usize) -> Fallible<Vec<Value<'c>>> {
         let children = self.children(at, '[', "an array")?.into_iter();
         Ok(children.map(|(_, json)| value_of(json)).collect())
     }
 
-    /// The members of an object, or of a text that holds one.
+    /// Reads the members of an object argument, which may also be a JSON string.
     pub fn entries(&self, at: usize) -> Fallible<Entries<'c>> {
         let children = self.children(at, '{', "an object")?.into_iter();
         let entries = children.map(|(name, json)| (unescaped(name), value_of(json)));
@@ -76,7 +76,7 @@ impl<'c> Arguments<'c, '_> {
     }
 }
 
-/// The JSON of an array or an object, or a text that may hold one.
+/// The JSON text of an array or object, or of a string that starts like one. Otherwise `None`.
 pub(super) fn json_of<'v>(value: &'v Value<'_>) -> Option<&'v str> {
     let (Value::String(json) | Value::List(json) | Value::Object(json)) = value else {
         return None;
@@ -85,7 +85,7 @@ pub(super) fn json_of<'v>(value: &'v Value<'_>) -> Option<&'v str> {
         .filter(|json| json.starts_with(['[', '{']))
 }
 
-/// The value as it is read back from an array that contains it.
+/// Normalises a value to the form that it has when read back from an array.
 pub(super) fn as_element<'v>(value: &'v Value<'_>) -> Value<'v> {
     match value {
         Value::Double(_) | Value::Timestamp(_) | Value::Bytes(_) => {
@@ -95,7 +95,7 @@ pub(super) fn as_element<'v>(value: &'v Value<'_>) -> Value<'v> {
     }
 }
 
-/// The value, with an array or an object in the form that elements have.
+/// Removes the white space from an array or object, as for elements. Other values are unchanged.
 fn compacted<'v>(value: &'v Value<'_>) -> Value<'v> {
     match value {
         Value::List(json) | Value::Object(json) => value_of(json),
@@ -103,7 +103,8 @@ fn compacted<'v>(value: &'v Value<'_>) -> Value<'v> {
     }
 }
 
-/// Reads JSON that the scanner has accepted. NaN and numbers beyond all doubles become texts.
+/// Converts JSON that the scanner has validated to a value. NaN and numbers outside the range of a
+/// double become strings.
 pub fn value_of(json: &str) -> Value<'_> {
     if let Some(quoted) = json.strip_prefix('"') {
         return Value::String(unescaped(quoted.strip_suffix('"').unwrap_or(quoted)));

@@ -1,7 +1,8 @@
-//! The order of arrays: element by element, as in PostgreSQL. An array comes before those that
-//! begin with it, and a NULL element equals NULL and follows all others.
+//! The order of arrays: element by element, as in PostgreSQL. A prefix sorts before a longer array.
+//! NULL elements are equal to each other and sort last.
 //!
-//! Arrays are JSON texts, in which `[10]` would come before `[9]`. So they are compared by a key:
+//! Arrays are JSON text, in which `[10]` would sort before `[9]`, so they are compared by a binary
+//! key with these tags:
 //!
 //! ```text
 //!   1 false   3 negative number, as 5 with all bits inverted   6 text, 0 as 0 1, then 0 0
@@ -17,11 +18,10 @@ use super::nested::{json_of, unescaped, value_of};
 use super::{Call, Function, Parameter, Returns};
 use crate::expression::Node;
 
-/// Anything that is nested deeper is compared as its text.
+/// The maximum nesting depth for comparisons. Deeper values are compared as JSON text.
 pub const DEPTH_MAX: usize = 32;
 
-/// Bytes that are ordered as arrays are, and objects by their members. `None` for any other
-/// value.
+/// A binary sort key for an array, or for an object by its members. `None` for any other value.
 #[inline]
 pub fn array_key(value: &Value<'_>) -> Option<Value<'static>> {
     match value {
@@ -31,7 +31,7 @@ pub fn array_key(value: &Value<'_>) -> Option<Value<'static>> {
 }
 
 impl Call {
-    /// The [`array_key`] of an array, or of a text that holds one.
+    /// Builds a call that returns the [`array_key`] of an array, or of a string with its JSON.
     pub fn array_key(array: Node) -> Node {
         static KEY: Function = Function::new(
             "comparison(array)",
@@ -46,7 +46,7 @@ impl Call {
         Call::typed(&KEY, vec![array], Vec::new(), DeclaredType::Unknown)
     }
 
-    /// The [`array_key`] of a value that has one, and otherwise the value.
+    /// Builds a call that replaces an array or object by its [`array_key`], and keeps other values.
     pub(crate) fn key_if_nested(value: Node) -> Node {
         static KEY: Function = Function::new(
             "comparison(x)",
@@ -60,7 +60,7 @@ impl Call {
         Call::typed(&KEY, vec![value], Vec::new(), DeclaredType::Unknown)
     }
 
-    /// The [`array_key`] of a row or a map.
+    /// Builds a call that returns the [`array_key`] of a row or a map.
     pub(crate) fn member_key(object: Node) -> Node {
         static KEY: Function = Function::new(
             "comparison(row)",
@@ -87,7 +87,8 @@ fn append(json: &str, depth: usize, key: &mut Vec<u8>) {
             return append_text(json, key);
         };
         let is_object = json.starts_with('{');
-        // A row is sorted by its fields in their order. As an element, it may have them in any.
+        // Sort the members of a nested object by name, since they may be in any order. A top-level
+        // row is compared by its fields in their given order.
         if depth > 0 {
             members.sort_by_key(|(name, _)| unescaped(name));
         }
@@ -117,7 +118,7 @@ fn append_text(text: &str, key: &mut Vec<u8>) {
     key.extend([0, 0]);
 }
 
-/// `number` has no exponent.
+/// Appends the sort key of a number, which must be written without an exponent.
 fn append_number(number: &str, key: &mut Vec<u8>) {
     let is_negative = number.starts_with('-');
     let unsigned = number.trim_start_matches('-');

@@ -1,8 +1,8 @@
-//! Hints that name our counterparts of the functions and the syntax of other SQL dialects.
+//! Hints that suggest the supported equivalents of other SQL dialects' functions and syntax.
 
 use crate::expression::CompileError;
 
-/// Why a job cannot read the current time, and what it can do in its place.
+/// The error reason when a job reads the current time. `RECENT` suggests the alternatives.
 pub(crate) const NEEDS_END: &str = "it needs a query in SQL that ends, not a job or --follow";
 pub(crate) const RECENT: &str = "for a moving period, write WHERE t > now() - INTERVAL '1' HOUR, \
     with a fixed interval and outside OR; for a fixed start, compare with a literal such as TIMESTAMP \
@@ -38,7 +38,7 @@ const POINTERS: [(&[&str], &str); 9] = [
     ),
 ];
 
-/// Suggests what stands for this name here, if something does.
+/// Sets the error's suggestion to the supported equivalent of `name`, if there is one.
 pub(crate) fn with_pointer(mut error: CompileError, name: &str) -> CompileError {
     error.suggestion = pointer(name).or(error.suggestion);
     error

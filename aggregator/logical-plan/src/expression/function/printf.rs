@@ -64,7 +64,7 @@ impl PrintfFormat {
     }
 }
 
-/// Takes one piece off the text after a `%`.
+/// Parses the specifier that follows a `%`, and returns it with the rest of the format.
 fn next_piece(text: &str) -> Option<(Piece, &str)> {
     let (specification, rest) = text.split_at(text.find(|it| !"-+,.0123456789".contains(it))?);
     let mut letters = rest.chars();
@@ -121,7 +121,7 @@ impl Conversion {
         })
     }
 
-    /// As in Java, a double is rounded half up by its shortest decimal digits.
+    /// Formats `%f`. As in Java, a double's shortest decimal representation is rounded half up.
     fn fixed_point(&self, number: &Value<'_>) -> String {
         let places = self.precision.unwrap_or(6);
         let digits = number.to_json();
@@ -136,7 +136,7 @@ impl Conversion {
         self.number(&rounded, places.into())
     }
 
-    /// Applies the flags to a number in plain notation, and fills its fraction up to `places`.
+    /// Applies the flags to a number without an exponent, and pads its fraction to `places` digits.
     fn number(&self, number: &str, places: usize) -> String {
         let (sign, digits) = match number.strip_prefix('-') {
             Some(digits) => ("-", digits),

@@ -31,8 +31,8 @@ impl Call {
 }
 
 impl Arguments<'_, '_> {
-    /// The fields of a row go by position, as in SQL. Those of an undeclared object have no order,
-    /// and go by name.
+    /// Converts a value from type `from` to type `to`. Row fields are matched by position, as in
+    /// SQL. The members of an undeclared object have no order, so they are matched by name.
     fn reshaped(
         &self,
         value: &Value<'_>,

@@ -11,7 +11,8 @@ const CLASSES: [(&str, &str); 7] = [
     ("WHITESPACE", r"\t-\r\x20"),
 ];
 
-/// The regular expression matches whole texts only. The error is a reason for the user.
+/// Translates a pattern into a regular expression that must match the whole string. The error is a
+/// user-facing message.
 pub(super) fn to_regex(pattern: &str, escape: Option<char>) -> Result<String, String> {
     let refuse = |error: &str| format!("the SIMILAR TO pattern {error}");
     let literally = |letter: char| regex::escape(letter.encode_utf8(&mut [0; 4]));
@@ -34,7 +35,8 @@ pub(super) fn to_regex(pattern: &str, escape: Option<char>) -> Result<String, St
                 regex.push(letter);
             }
             ('^', true) => regex.push(letter),
-            // Two hyphens would be an operator on classes.
+            // Let a second hyphen be escaped below, since `--` is the regex class difference
+            // operator.
             ('-', true) if !regex.ends_with('-') => regex.push(letter),
             ('%', false) => regex += ".*",
             ('_', false) => regex.push('.'),

@@ -46,7 +46,7 @@ pub struct Invocation {
 type Found = Result<Option<Invocation>, CompileError>;
 
 impl Invocation {
-    /// `None` if the expression is no call of a scalar function.
+    /// Resolves an expression to a scalar function call. `None` if it is not one.
     pub fn of(expr: &Expr) -> Found {
         let mut found = Invocation::as_written(expr)?;
         if let Some(Invocation {
@@ -130,7 +130,7 @@ impl Invocation {
         }
     }
 
-    /// A call with all of its arguments.
+    /// Creates a call from a complete argument list, without adding defaults.
     pub fn new(function: &'static Function, arguments: Vec<Expr>) -> Invocation {
         Invocation {
             function,
@@ -142,7 +142,8 @@ impl Invocation {
     }
 }
 
-/// True for a time, and for the text or the number that a function with a format converts.
+/// True if a time zone applies to argument `at`: a time, or the first argument of `epoch_ms` or of
+/// a function with a time format.
 fn takes_zone(function: &Function, at: usize) -> bool {
     use Parameter::{InputFormat, OutputFormat, Time};
     function.parameter(at) == Some(Time)
@@ -151,7 +152,7 @@ fn takes_zone(function: &Function, at: usize) -> bool {
                 || function.name() == "epoch_ms")
 }
 
-/// The arguments, if this is a call of `with_time_zone`.
+/// The time and the zone, if `expr` is a call of `with_time_zone`.
 fn with_time_zone(expr: &Expr) -> Option<[Expr; 2]> {
     match expr {
         Expr::Call(call) if call.is_named(WITH_TIME_ZONE) => match call.plain()?[..] {
@@ -166,7 +167,7 @@ fn form(function: &'static Function, arguments: Vec<Expr>) -> Found {
     Ok(Some(Invocation::new(function, arguments)))
 }
 
-/// Reads `name(arguments)`.
+/// Resolves a call in ordinary `name(arguments)` syntax.
 fn written_call(expr: &Expr, call: &FunctionCall) -> Result<Invocation, CompileError> {
     let name = call.name.clone();
     let is = |known: &str| name.eq_ignore_ascii_case(known);
@@ -345,7 +346,8 @@ fn similar_to(text: &Expr, is_negated: bool, pattern: &Expr, escape: Option<&Exp
 }
 
 impl Function {
-    /// True for `t + INTERVAL …` and `CAST(t AS TIMESTAMP)`, which drop digits without saying so.
+    /// True for `t + INTERVAL …` and `CAST(t AS TIMESTAMP)`, which silently truncate to
+    /// milliseconds.
     pub fn truncates_times(&self) -> bool {
         *self == table::ADD_INTERVAL || *self == table::CAST_TO_TIMESTAMP
     }
@@ -373,8 +375,8 @@ fn cast_to_time(expr: &Expr, kind: CastKind, time: &Expr, target: &SqlType) -> F
     }
 }
 
-/// The function for which a bit operator stands. SQL dialects disagree on the precedence of these
-/// operators, and on the meaning of `^`, so nothing is guessed.
+/// The name of the function that implements a bit operator. Rejects `^`, and mixed bit operators
+/// without parentheses, since SQL dialects disagree on their meaning and precedence.
 fn bit_function(
     expr: &Expr,
     left: &Expr,
@@ -411,7 +413,7 @@ fn bit_function(
     }
 }
 
-/// Reads `t + INTERVAL '1' HOUR`, also with `-`, and with a factor beside the interval.
+/// Resolves `t + INTERVAL '1' HOUR`, also with `-` or with the interval multiplied by a factor.
 fn interval_arithmetic(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Found {
     let (time, (interval, factor), sign) = match (operator, scaled(left), scaled(right)) {
         (BinaryOperator::Plus, _, Some(scaled)) => (left, scaled, 1),
@@ -439,7 +441,7 @@ fn interval_arithmetic(left: &Expr, operator: &BinaryOperator, right: &Expr) -> 
     )
 }
 
-/// An interval, and the factor by which it is multiplied.
+/// Splits `interval * factor` into its parts. A plain interval has no factor.
 fn scaled(expr: &Expr) -> Option<(&IntervalLiteral, Option<&Expr>)> {
     match expr {
         Expr::Interval(interval) => Some((interval, None)),
@@ -454,9 +456,9 @@ fn scaled(expr: &Expr) -> Option<(&IntervalLiteral, Option<&Expr>)> {
     }
 }
 
-/// The largest unit that divides the interval, and the number of these units. With a factor, which
-/// may have a fraction, the unit is at most a second. In a time zone, days stay days and hours stay
-/// hours.
+/// Returns the largest unit that divides the interval, and the number of these units. With a
+/// factor, which may be fractional, the unit is at most a second. With a time zone, days and hours
+/// are not converted into each other.
 fn read_interval(
     interval: &IntervalLiteral,
     has_factor: bool,
@@ -479,7 +481,7 @@ fn read_interval(
     })
 }
 
-/// Reads an access to the result of a call, such as `split(s, ',')[1]`.
+/// Resolves a subscript, member or slice of a computed value, such as `split(s, ',')[1]`.
 fn subscript(collection: &Expr, access: &Access) -> Found {
     let collection = collection.clone();
     let index = match access {

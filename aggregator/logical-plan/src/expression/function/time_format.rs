@@ -1,4 +1,4 @@
-//! Writes times by a pattern.
+//! Formats times by a Java-style pattern.
 
 use std::fmt::Write;
 
@@ -14,17 +14,17 @@ pub struct TimeFormat(Vec<Piece>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Letter(char),
-    /// A number with at least so many digits.
+    /// A numeric field, zero-padded to this many digits.
     Number(TimePart, usize),
     YearOfCentury,
-    /// The year to which the week belongs, with so many digits. See [`week`].
+    /// The week-based year, with this many digits. See [`week`].
     WeekYear(usize),
     Week(usize),
     /// A field that is written by this directive of strftime.
     Directive(&'static str),
-    /// The offset or the abbreviation of the zone, by such a directive.
+    /// The offset or the abbreviation of the time zone, written by this strftime directive.
     Zone(&'static str),
-    /// The same, but `Z` in UTC.
+    /// The zone's offset, written by this strftime directive, or `Z` if the offset is zero.
     IsoOffset(&'static str),
 }
 
@@ -49,7 +49,7 @@ impl TimeFormat {
         }
     }
 
-    /// `time` is what the clocks of `zone` show at `instant_ms`.
+    /// Formats `time`, which must be the local time in `zone` at `instant_ms`.
     pub fn write(&self, time: DateTime, instant_ms: i64, zone: Option<&TimeZone>) -> String {
         let zoned = || {
             let instant = jiff::Timestamp::from_millisecond(instant_ms).unwrap_or_default();
@@ -80,8 +80,8 @@ impl TimeFormat {
     }
 }
 
-/// The year and number of a week, as Java counts in English: weeks begin on Sunday, and the first
-/// contains 1 January.
+/// The week-based year and week number, as in Java's English locale: weeks begin on Sunday, and the
+/// first contains 1 January.
 fn week(time: DateTime) -> (i16, i16) {
     let saturday = time.day_of_year() + 6 - i16::from(time.weekday().to_sunday_zero_offset());
     match saturday > time.days_in_year() {

@@ -1,7 +1,7 @@
-//! The clock on which a call reads and writes times.
+//! Time zone handling for the arguments and results of function calls.
 //!
-//! A text without an offset is a *wall-clock time*, and functions take it as it is written. Any
-//! other time is an instant, which they convert to the zone of the call, or else to UTC.
+//! A string without an offset is a *wall-clock time*, which functions use as written. Any other
+//! time is an instant, which they convert to the call's time zone, or to UTC if it has none.
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
@@ -21,8 +21,8 @@ pub(super) fn local(zone: &TimeZone, utc: DateTime) -> DateTime {
     utc.saturating_add(offset)
 }
 
-/// The first and the last instant at which a zone's clocks show a time. One that they skip has the
-/// offset from before the change.
+/// The earliest and latest instant for a local time in a zone, which differ if it is ambiguous. A
+/// time in a gap uses the offset from before the change.
 fn instants(zone: &TimeZone, local: DateTime) -> (i64, i64) {
     let at = |offset: Offset| to_milliseconds(local) - i64::from(offset.seconds()) * 1000;
     match zone.to_ambiguous_timestamp(local).offset() {
@@ -33,12 +33,12 @@ fn instants(zone: &TimeZone, local: DateTime) -> (i64, i64) {
     }
 }
 
-/// As in PostgreSQL, a time that the clocks show twice is the later one.
+/// Converts a local time to an instant. As in PostgreSQL, an ambiguous time gives the later one.
 pub(crate) fn instant_in(zone: &TimeZone, local_ms: i64) -> i64 {
     from_milliseconds(local_ms).map_or(local_ms, |local| instants(zone, local).1)
 }
 
-/// A text such as `2026-03-02 10:01:00`.
+/// Formats a local time as a string such as `2026-03-02 10:01:00`.
 pub(super) fn wall_clock_text(local: DateTime) -> Value<'static> {
     let text = TimeForm::Local.convert(&Value::Timestamp(to_milliseconds(local)));
     text.unwrap_or(Value::Null)
@@ -52,7 +52,7 @@ impl Call {
         })
     }
 
-    /// True if a call that returns a timestamp can return a wall-clock time in its place.
+    /// True if this call may return a wall-clock string instead of a timestamp.
     pub(crate) fn may_give_wall_clock(&self) -> bool {
         let mut constants = self.constants.iter();
         constants.any(|it| matches!(it, Constant::KeepsWallClock | Constant::GivesWallClock))
@@ -64,7 +64,7 @@ impl Arguments<'_, '_> {
         matches!(self.value(at), Value::String(text) if is_wall_clock(text))
     }
 
-    /// The date and time on the clock of the call.
+    /// Reads argument `at` as a local date and time in the call's time zone.
     pub fn time(&self, at: usize) -> Fallible<DateTime> {
         let written = self.written_time(at)?;
         Ok(match self.call.zone() {
@@ -73,7 +73,7 @@ impl Arguments<'_, '_> {
         })
     }
 
-    /// The milliseconds since the epoch.
+    /// Reads argument `at` as epoch milliseconds. A wall-clock time is in the call's time zone.
     pub fn instant(&self, at: usize) -> Fallible<i64> {
         let written_ms = to_milliseconds(self.written_time(at)?);
         Ok(match self.call.zone() {
@@ -82,8 +82,8 @@ impl Arguments<'_, '_> {
         })
     }
 
-    /// The result for a time on the clock of the call. It was computed from argument `at`, in steps
-    /// of `step_ms`. `None` is out of range.
+    /// Converts `result`, a local time in the call's zone, to the call's return value. It was
+    /// computed from argument `at` in units of `step_ms`. `None` gives an out-of-range error.
     pub fn timestamp(&self, at: usize, result: Option<DateTime>, step_ms: i64) -> Outcome<'static> {
         let result = result.and_then(|time| from_milliseconds(to_milliseconds(time)));
         let result = result.ok_or_else(|| self.out_of_range())?;
@@ -95,7 +95,8 @@ impl Arguments<'_, '_> {
         let Some(zone) = self.call.zone() else {
             return Ok(Value::Timestamp(to_milliseconds(result)));
         };
-        // With the offset of the argument, an hour that the clocks repeat stays two hours.
+        // For short units, keep the argument's UTC offset, so that the two occurrences of a
+        // repeated hour stay distinct.
         let own_ms = to_milliseconds(self.time(at)?) - self.instant(at)?;
         let instant = to_milliseconds(result) - own_ms;
         let keeps_offset =

@@ -1,4 +1,4 @@
-//! The least and the greatest of some values of one kind.
+//! An extent: the minimum and maximum of a set of values of one kind.
 
 use serde::{Deserialize, Serialize};
 use streamgauge_common::timestamp::{
@@ -9,35 +9,36 @@ use streamgauge_common::value::{Value, read_instant, read_number, sortable_text}
 use crate::expression::function::calendar::DAY_MS;
 use crate::expression::is_wall_clock;
 
-/// Smaller numbers are neither epoch times nor the digits of a date.
+/// Numbers below this cannot be epoch times or the digits of a date, such as 20260302.
 const SMALL_END: i64 = 100_000_000;
 
 /// A class of values that comparisons and time functions all treat alike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// An epoch time, in a unit with so many digits after the second.
+    /// An epoch time whose unit has this many sub-second digits, such as 3 for milliseconds.
     Epoch(u32),
-    /// The same in quotes.
+    /// Like `Epoch`, but written as a string.
     EpochText(u32),
     /// A number that no function reads as an epoch time or a date.
     Small,
-    /// Any number. Its order as a number says nothing about its order as a time.
+    /// Any number. Its numeric order may differ from its order when read as a time.
     Number,
     /// A timestamp, or a text with an offset. The bounds are in milliseconds.
     Instant,
     /// A time without an offset, in milliseconds as if it were UTC.
     WallClock,
     Null,
-    /// Certainly no time and no number: a boolean, an object, an array or another text.
+    /// Neither a time nor a number: a boolean, an object, an array or any other string.
     Invalid,
-    /// The record gives no row.
+    /// The record cannot be decoded, so it produces no row.
     Unreadable,
     /// Any value.
     Unknown,
 }
 
-/// Both bounds are inclusive, and rounded outwards. They are 0 for a kind without an order.
+/// The range of some values of one kind. Both bounds are inclusive and rounded outwards. They are 0
+/// for an unordered kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
     pub kind: Kind,
@@ -126,7 +127,8 @@ impl Extent {
         }
     }
 
-    /// For a text that was read as `time_ms`. `None` unless it has a usual form of ISO-8601.
+    /// The extent of a string that was parsed as `time_ms`. `None` unless it is in a common
+    /// ISO-8601 form.
     #[inline]
     pub fn of_iso(text: &[u8], time_ms: i64) -> Option<Extent> {
         let (date, clock) = text.split_first_chunk::<11>()?;
@@ -138,11 +140,11 @@ impl Extent {
             _ if clock.iter().all(|it| matches!(it, b'0'..=b':' | b'.')) => Kind::WallClock,
             _ => return None,
         };
-        // The text may have digits below the millisecond.
+        // Round the upper bound up, since the text may have sub-millisecond digits.
         Some(kind.between(time_ms, time_ms + 1))
     }
 
-    /// Widens the extent of this kind in a list, or adds one.
+    /// Merges this extent into the entry of the same kind in `extents`, or appends it.
     #[inline]
     pub fn add_to(self, extents: &mut Vec<Extent>) {
         match extents.iter_mut().find(|it| it.kind == self.kind) {
@@ -154,7 +156,7 @@ impl Extent {
         }
     }
 
-    /// The bounds as values of their kind.
+    /// The two bounds as values of the extent's kind. `None` for an unordered kind.
     pub fn ends(self) -> Option<[Value<'static>; 2]> {
         let value = |bound: i64| match self.kind {
             Kind::Epoch(_) | Kind::Small | Kind::Number => Some(Value::Int(bound)),
@@ -166,7 +168,7 @@ impl Extent {
         Some([value(self.min)?, value(self.max)?])
     }
 
-    /// The extent of all values between two, in either order. `None` if those have no common order.
+    /// The extent between two values, given in either order. `None` if they have no common order.
     pub(super) fn spanning(ends: &[Value<'_>; 2]) -> Option<Extent> {
         let [one, other] = ends.each_ref().map(Extent::of);
         let (min, max) = (one.min.min(other.min), one.max.max(other.max));

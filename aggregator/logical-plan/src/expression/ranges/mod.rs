@@ -1,4 +1,4 @@
-//! Decides from the extents of a column that a condition is true for none of some records.
+//! Uses the value ranges (extents) of columns to prove that a set of records cannot match a filter.
 
 mod extent;
 mod monotone;
@@ -21,13 +21,13 @@ pub enum Necessary {
     Nothing,
     All(Vec<Necessary>),
     Any(Vec<Necessary>),
-    /// The value is comparable with the constant, and not on this side of it.
+    /// The value must be comparable with the constant, and must not have this ordering to it.
     NotBeyond(Monotone, Ordering, Value<'static>),
     IsNull(Leaf),
 }
 
 impl Necessary {
-    /// The condition for a node to have this truth value.
+    /// Derives a necessary condition for `node` to evaluate to `truth`.
     pub fn of(node: &Node, truth: bool, slots: Slots<'_>) -> Necessary {
         let each =
             |parts: &[Node]| Vec::from_iter(parts.iter().map(|it| Necessary::of(it, truth, slots)));
@@ -106,7 +106,7 @@ impl Necessary {
         Some(Necessary::junction(parts.collect(), true))
     }
 
-    /// Each compared value, with the side of its constant on which it must not be.
+    /// Each compared value, with the ordering to its constant that the condition rules out.
     pub fn comparisons(&self) -> Vec<(&Monotone, Ordering)> {
         match self {
             Necessary::All(parts) | Necessary::Any(parts) => {
@@ -117,7 +117,7 @@ impl Necessary {
         }
     }
 
-    /// False only if the filter is true for no record whose columns are within `extents`.
+    /// Returns false only if no record with columns within `extents` can match the filter.
     pub fn may_hold(&self, extents: &dyn Fn(&Leaf) -> Vec<Extent>) -> bool {
         match self {
             Necessary::Nothing => true,
@@ -126,7 +126,7 @@ impl Necessary {
             Necessary::IsNull(leaf) => (extents(leaf).iter())
                 .any(|it| matches!(it.kind, Kind::Null | Kind::Invalid | Kind::Unknown)),
             Necessary::NotBeyond(value, side, constant) => {
-                // As in `ScanBounds`, a lower bound takes record timestamps for milliseconds.
+                // As in `ScanBounds`, a lower bound treats record timestamps as epoch milliseconds.
                 let is_in_ms = value.leaf == Leaf::Timestamp && value.is_plain() && side.is_lt();
                 let time = constant.instant().filter(|_| is_in_ms);
                 let constant = time.map_or(constant.reborrow(), |it| Value::Int(it.0));
@@ -138,10 +138,11 @@ impl Necessary {
     }
 }
 
-/// True if each value is strictly on this side of a time or a number, or is not comparable with it.
+/// True if every value in the extent has the ordering `side` to `constant` (a time or a number), or
+/// is not comparable with it.
 fn is_excluded(extent: Extent, side: Ordering, constant: &Value<'_>) -> bool {
     match (extent.kind, constant) {
-        // Two texts are compared by their bytes unless both are times.
+        // Strings are compared by bytes unless both are times, so the extent proves nothing.
         (Kind::Invalid | Kind::EpochText(_), Value::String(_)) => false,
         (Kind::Null | Kind::Invalid | Kind::Unreadable, _) => true,
         (Kind::Small, _) if !constant.is_number() => true,

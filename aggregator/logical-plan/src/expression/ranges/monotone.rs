@@ -15,7 +15,7 @@ use crate::expression::{
     AT_TIME_ZONE, Arithmetic, CastTarget, Expression, Node, TimeForm, WITH_TIME_ZONE, find_zone,
 };
 
-/// A part of a record.
+/// The part of a record that a monotone expression reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leaf {
     Timestamp,
@@ -23,7 +23,7 @@ pub enum Leaf {
     Field(Vec<PathStep>),
 }
 
-/// Resolves a slot of the rows that an expression is over.
+/// Maps a slot of the expression's input row to its value as a monotone expression, if it is one.
 pub type Slots<'s> = &'s dyn Fn(usize) -> Option<Monotone>;
 
 #[derive(Clone, Debug)]
@@ -31,13 +31,13 @@ pub struct Monotone {
     pub leaf: Leaf,
     /// The type to which the decoder converts the field.
     declared: Option<DeclaredType>,
-    /// From the inside out.
+    /// The operations applied to the leaf, innermost first.
     steps: Vec<Step>,
 }
 
 #[derive(Clone, Debug)]
 struct Step {
-    /// The operand is in slot 0.
+    /// One operation, which reads its operand from slot 0.
     expression: Expression,
     reads_time: bool,
     zone: Option<TimeZone>,
@@ -114,7 +114,7 @@ impl Monotone {
         Some(monotone)
     }
 
-    /// True if its values are those of the leaf.
+    /// True if the expression returns the leaf's values unchanged.
     pub fn is_plain(&self) -> bool {
         self.declared.is_none() && self.steps.iter().all(Step::only_sets_zone)
     }
@@ -125,10 +125,11 @@ impl Monotone {
             .any(|it| it.reads_time && !it.only_sets_zone())
     }
 
-    /// The extents of its values, for one of the leaf. Unless it [is plain](Self::is_plain), any
-    /// value may also become NULL.
+    /// Maps an extent of the leaf to the extents of the expression's values. Unless the expression
+    /// [is plain](Self::is_plain), any value may also become NULL.
     pub fn image(&self, extent: Extent) -> impl Iterator<Item = Extent> {
-        // A declared timestamp reads the rarer spellings of wall-clock times as UTC.
+        // Also treat the range as instants: a declared timestamp column reads the less common
+        // formats of wall-clock times as UTC.
         let in_utc = (extent.kind == Kind::WallClock && self.declared.is_some())
             .then_some(Kind::Instant.between(extent.min, extent.max));
         let images = [extent].into_iter().chain(in_utc).map(|it| self.apply(it));
@@ -137,7 +138,7 @@ impl Monotone {
 
     fn apply(&self, extent: Extent) -> Option<Extent> {
         match extent.kind {
-            // `true` and `NaN` can be cast to numbers.
+            // The result is unknown for numeric casts, which accept `true` and `NaN`.
             Kind::Invalid if self.declared == Some(DeclaredType::Double) => return None,
             Kind::Invalid if self.steps.iter().any(Step::casts_to_number) => return None,
             Kind::Null | Kind::Invalid | Kind::Unreadable => return Some(extent),
@@ -190,7 +191,8 @@ impl Step {
         Some([first?, last?]).filter(|ends| !self.clocks_change_near(ends))
     }
 
-    /// Local times and instants differ in their order only around a change of the zone's offset.
+    /// True if the zone's offset changes between `ends` or within a day of them. Only there can
+    /// local times and instants differ in order.
     fn clocks_change_near(&self, ends: &[Value<'_>; 2]) -> bool {
         let Some(zone) = &self.zone else {
             return false;

@@ -9,12 +9,13 @@ use crate::expression::Invocation;
 use crate::expression::dialect::standard_root;
 
 impl Scalar {
-    /// A name that the scope lacks stays unbound, and the compiler reports it.
+    /// Binds column names in `scope`. Unknown names stay unbound, for the compiler to report.
     pub fn bound(&self, scope: &Naming) -> Scalar {
         self.edited(|tree| bind(tree, scope))
     }
 
-    /// Like [`Scalar::bound`] over the results of an aggregation, where only aggregates read rows.
+    /// Like [`Scalar::bound`], but binds only inside aggregate calls. In an expression over an
+    /// aggregation's results, only these read input rows.
     pub fn with_bound_aggregates(&self, scope: &Naming) -> Scalar {
         self.edited(|tree| {
             let mut open = vec![tree];
@@ -27,12 +28,12 @@ impl Scalar {
         })
     }
 
-    /// The same expression, for another scope.
+    /// Returns a copy without column bindings, so that it can be bound in another scope.
     pub fn unbound(&self) -> Scalar {
         self.with_names(&mut |name| name.binding.column = None)
     }
 
-    /// The column, if the expression is bound and is nothing else.
+    /// The column, if the expression is just a bound column reference or a `header` call.
     pub fn as_column(&self) -> Option<FlowColumn> {
         match standard_root(self.tree().ok()?) {
             Expr::Column(name) => Some(name.binding.column?.column),
@@ -45,12 +46,12 @@ impl Scalar {
         }
     }
 
-    /// Changes the names of the columns in place. The expression keeps its spelling.
+    /// Returns a copy with `change` applied to each column name. The source text is unchanged.
     pub fn with_names(&self, change: &mut dyn FnMut(&mut ColumnName)) -> Scalar {
         self.edited(|tree| visit_names(tree, change))
     }
 
-    /// The same expression. If it is a path that begins with this name, that name is a field.
+    /// If the expression is a path that begins with `name`, marks that as a field and not a table.
     pub fn with_field(&self, name: &str) -> Scalar {
         self.edited(|tree| {
             if let Expr::Column(column) = tree {

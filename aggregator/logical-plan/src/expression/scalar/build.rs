@@ -1,4 +1,5 @@
-//! The nodes that the planner makes. Each has the place of the words that it stands for.
+//! Builders for planner-generated expressions. Each takes its source position from the query text
+//! that it represents.
 
 use streamgauge_common::expr::{
     Argument, BinaryOperator, CastKind, Clause, ColumnName, Expr, FunctionCall, Literal, Name,
@@ -19,7 +20,7 @@ impl Scalar {
         Scalar::of_names(place, names.collect())
     }
 
-    /// A name without quotes, such as `_timestamp`, after the name of its table.
+    /// An unquoted name such as `_timestamp`, optionally qualified by a table name.
     pub fn word(place: &Text, table: Option<&str>, word: &str) -> Scalar {
         let table = table.map(identifier);
         Scalar::of_names(place, table.into_iter().chain([Name::bare(word)]).collect())
@@ -47,7 +48,7 @@ impl Scalar {
         )
     }
 
-    /// `None` unless the path begins with a field.
+    /// A column reference for `path`, optionally qualified. `None` unless it begins with a field.
     pub fn path(place: &Text, table: Option<&str>, path: &[PathStep]) -> Option<Scalar> {
         matches!(path.first()?, PathStep::Field(_)).then_some(())?;
         let mut column = ColumnName::of(table.map(identifier).as_slice(), position(place));
@@ -125,7 +126,8 @@ impl Scalar {
         Scalar::of_tree(self, self.words + 3, tree)
     }
 
-    /// `None` unless this is a call of `first_value` or `last_value` without an order.
+    /// Adds `ORDER BY key` to a call of `first_value` or `last_value`. `None` for any other
+    /// expression, or if the call already has a clause.
     pub fn end_ordered_by(&self, key: &Scalar) -> Option<Scalar> {
         let Expr::Call(mut call) = self.tree().ok()?.clone() else {
             return None;
@@ -156,7 +158,7 @@ impl Scalar {
             tree => Ok(tree.clone()),
         };
         let words = words(parts) + rest.len();
-        // The count comes first, since a chain that is too long cannot even be dropped safely.
+        // Check the size first: dropping a chain that is too deep could overflow the stack.
         let tree = super::check_words(words).and_then(|()| {
             rest.iter().try_fold(conjunct(first)?, |left, part| {
                 Ok(Expr::Binary(
@@ -169,7 +171,7 @@ impl Scalar {
         Some(Scalar::of_tree(first, words, tree))
     }
 
-    /// The tree, in parentheses unless it reads the same beside any operator.
+    /// The tree, wrapped in parentheses unless operator precedence cannot affect it.
     pub fn operand(&self) -> Result<Expr, CompileError> {
         Ok(match self.tree()?.clone() {
             tree @ (Expr::Column(_)

@@ -1,7 +1,7 @@
 //! An expression as a tree: parsed once, or built by the planner, and never parsed again.
 //!
-//! The positions in a tree are places in the declaration's file. So a tree can be taken apart
-//! (`parts.rs`) and combined with others (`build.rs`), and an error still points at its cause.
+//! Positions in a tree refer to the declaration's file, so errors still point at their cause after
+//! a tree is split (`parts.rs`) or combined with others (`build.rs`).
 
 mod binding;
 mod build;
@@ -24,14 +24,14 @@ pub(super) use parts::conjuncts;
 pub(crate) use subquery::is_value_of_subquery;
 pub use subquery::{OUTER_VALUE, SEVERAL_ROWS, SINGLE_VALUE, SUBQUERY_CALL};
 
-/// A scalar expression. It dereferences to its spelling, which is for names and messages.
+/// A scalar expression. It dereferences to its source text, which is used for names and messages.
 #[derive(Clone, Debug)]
 pub struct Scalar {
     spelling: Text,
-    /// The number of words and signs, which bounds the depth of the tree.
+    /// The number of tokens, which bounds the depth of the tree.
     words: usize,
-    /// A syntax error waits here until the expression is compiled, so that all errors of a
-    /// declaration are reported together.
+    /// The parsed tree, or a syntax error. The error is deferred until compilation, so that all
+    /// errors of a declaration are reported together.
     tree: Result<Arc<Expr>, Arc<CompileError>>,
 }
 
@@ -43,7 +43,7 @@ pub struct NamedScalar {
 }
 
 impl Scalar {
-    /// The expression of a computed column, where the query names that column.
+    /// The expression of a computed column, positioned at `place`, where the query references it.
     pub fn of_computed(place: &Text, computed: &Computed) -> Scalar {
         Scalar {
             spelling: place.with_text(computed.text.clone()),
@@ -77,7 +77,7 @@ impl Scalar {
         }
     }
 
-    /// This tree, with the spelling of an expression that differs only in its bindings.
+    /// Returns this tree with the source text of `other`, which must differ only in its bindings.
     pub fn spelled_as(self, other: &Scalar) -> Scalar {
         Scalar {
             tree: self.tree,
@@ -85,7 +85,7 @@ impl Scalar {
         }
     }
 
-    /// Changes the tree, and keeps the spelling.
+    /// Returns a copy with `edit` applied to the tree. The source text is unchanged.
     fn edited(&self, edit: impl FnOnce(&mut Expr)) -> Scalar {
         let mut new = self.clone();
         if let Ok(tree) = &mut new.tree {
@@ -100,7 +100,7 @@ impl Scalar {
             .map_err(|error| CompileError::clone(error))
     }
 
-    /// The spelling, for a field of a declaration. It lacks the query's time zone and bindings.
+    /// The source text, to store in a declaration. It lacks the query's time zone and bindings.
     pub fn to_text(&self) -> Text {
         self.spelling.clone()
     }

@@ -1,4 +1,4 @@
-//! Takes an expression apart: into its conjuncts, or to replace its columns.
+//! Splits an expression into its conjuncts, and finds or replaces its columns and aggregates.
 
 use streamgauge_common::expr::{BinaryOperator, Expr, Matching, Test};
 
@@ -8,7 +8,7 @@ use crate::expression::dialect::{is_synonym, standard_aggregate};
 use crate::expression::{Invocation, Parameter, is_aggregate};
 
 impl Scalar {
-    /// The parts that AND connects, in their order.
+    /// Splits a condition at AND, keeping the order of the conjuncts.
     pub fn conjuncts(&self) -> Vec<Scalar> {
         match self.tree().map(conjuncts).as_deref() {
             Ok(parts @ [_, _, ..]) => parts.iter().map(|part| self.part(part)).collect(),
@@ -16,7 +16,7 @@ impl Scalar {
         }
     }
 
-    /// The operator and the operands of a comparison.
+    /// The operator and operands, if the root is a binary operation such as a comparison.
     pub fn compared(&self) -> Option<(&BinaryOperator, [Scalar; 2])> {
         match self.tree().ok()? {
             Expr::Binary(left, op, right) => Some((op, [self.part(left), self.part(right)])),
@@ -24,7 +24,7 @@ impl Scalar {
         }
     }
 
-    /// The names of the columns, as far as the expression is valid.
+    /// The column references in the expression, up to its first invalid part.
     pub fn columns(&self) -> Vec<Scalar> {
         let mut names = Vec::new();
         self.with_columns(&mut |name| {
@@ -34,8 +34,8 @@ impl Scalar {
         names
     }
 
-    /// Replaces each name of a column by an expression. `None` if `replace` has none for a name,
-    /// or if the result would have a syntax error or too many words.
+    /// Replaces each column reference by the result of `replace`. `None` if `replace` returns
+    /// `None`, or if the result would have a syntax error or too many tokens.
     pub fn with_columns(
         &self,
         replace: &mut dyn FnMut(&Scalar) -> Option<Scalar>,
@@ -43,8 +43,8 @@ impl Scalar {
         self.with_parts(is_column, replace)
     }
 
-    /// Like [`Scalar::with_columns`], for each call of an aggregate in an expression over results.
-    /// The expression keeps its spelling if all calls do.
+    /// Like [`Scalar::with_columns`], but replaces each aggregate call. The expression keeps its
+    /// source text if the text of every call is unchanged.
     pub fn with_aggregates(
         &self,
         replace: &mut dyn FnMut(&Scalar) -> Option<Scalar>,
@@ -56,7 +56,7 @@ impl Scalar {
         Some(if is_same { new.spelled_as(self) } else { new })
     }
 
-    /// The expression with this time in place of `now()`. `None` if it has no such call.
+    /// Replaces `now()` and its synonyms by the time `now_ms`. `None` if there is no such call.
     pub fn at_time(&self, now_ms: i64) -> Option<Scalar> {
         let mut has_clock = false;
         let new = self.with_parts(is_clock, &mut |clock| {
@@ -78,8 +78,8 @@ impl Scalar {
         parts
     }
 
-    /// True for a column, and for a comparison or an aggregate of columns and literals. No value of
-    /// one column then spares the evaluation of another.
+    /// True if every column is always evaluated, without short-circuiting: for a plain column, and
+    /// for a comparison or an aggregate of columns and literals.
     pub fn reads_all_columns(&self) -> bool {
         let Ok(mut tree) = self.tree().cloned() else {
             return false;
@@ -144,7 +144,7 @@ impl Scalar {
         Some(Scalar::of_tree(self, words, Ok(tree))).filter(|new| new.tree().is_ok())
     }
 
-    /// A node of the tree, or one that is made of its nodes.
+    /// Wraps a subtree of this expression, or a tree built from its nodes, as a `Scalar`.
     pub fn part(&self, tree: &Expr) -> Scalar {
         let (line, column) = tree.position().0.unwrap_or(self.place_at(0));
         let place = Text {
@@ -152,13 +152,13 @@ impl Scalar {
             column,
             ..Text::default()
         };
-        // Each operator is printed between spaces, so this still bounds the depth.
+        // Operators are printed between spaces, so this word count still bounds the tree's depth.
         let words = tree.to_string().split_whitespace().count();
         Scalar::of_tree(&place, words.min(self.words), Ok(tree.clone()))
     }
 }
 
-/// The parts of a condition that AND connects, without their parentheses.
+/// Splits a condition at AND, and removes the parentheses around the conjuncts.
 pub fn conjuncts(condition: &Expr) -> Vec<&Expr> {
     let (mut parts, mut open) = (Vec::new(), vec![condition]);
     while let Some(part) = open.pop() {
@@ -193,7 +193,7 @@ pub(super) fn is_call_of_aggregate(tree: &Expr) -> bool {
     matches!(tree, Expr::Call(call) if is_aggregate(&call.name))
 }
 
-/// The values directly below a node. `None` for a node that expressions do not support.
+/// The operands of a node that are value expressions. `None` for an unsupported node.
 pub(super) fn operands(tree: &mut Expr) -> Option<Vec<&mut Expr>> {
     let function = match &*tree {
         Expr::Unsupported { .. } => return None,
@@ -207,7 +207,7 @@ pub(super) fn operands(tree: &mut Expr) -> Option<Vec<&mut Expr>> {
         tree.operands_mut(),
         function.into_iter().flat_map(|it| it.parameters()),
     );
-    // The DAY of `TIMESTAMPADD(DAY, 1, t)` is no column.
+    // Skip keyword arguments: the DAY of `TIMESTAMPADD(DAY, 1, t)` is not a column.
     all.retain(|_| !matches!(parameters.next(), Some(Parameter::Unit | Parameter::Part)));
     Some(all)
 }

@@ -1,5 +1,5 @@
-//! Subqueries in expressions. Until the planner has joined a subquery, a call stands in its place:
-//! `$select3(x, o.id)` has the subquery's number, and the values that it takes from the outer row.
+//! Subqueries in expressions. Until the planner has joined a subquery, a placeholder call
+//! represents it: `$select3(x, o.id)` has the subquery's number and the outer values that it reads.
 
 use streamgauge_common::expr::{Argument, BinaryOperator, Expr, Position, UnaryOperator};
 
@@ -10,15 +10,15 @@ use crate::expression::CompileError;
 
 pub use streamgauge_common::expr::source::SUBQUERY_CALL;
 
-/// Precedes the number in the name that an outer value has within a subquery.
+/// The prefix of the names by which a subquery reads outer values, such as `$outer0`.
 pub const OUTER_VALUE: &str = "$outer";
-/// The column of a scalar subquery, from which MAX takes the only value.
+/// The name of a scalar subquery's result column, whose only value is extracted with MAX.
 pub const SINGLE_VALUE: &str = "$single";
-/// The error in a row for which a scalar subquery has no single value.
+/// The error message for a scalar subquery that returns more than one row.
 pub const SEVERAL_ROWS: &str = "a scalar subquery has more than one row";
 
 impl Scalar {
-    /// The number and the arguments, if the whole expression stands for a subquery.
+    /// The subquery's number and outer values, if the whole expression is a subquery placeholder.
     pub fn subquery(&self) -> Option<(usize, Vec<Scalar>)> {
         let (number, list) = subquery_of(self.tree().ok()?.unnested())?;
         let arguments = list
@@ -31,8 +31,8 @@ impl Scalar {
         self.text.contains(SUBQUERY_CALL) && self.with_subqueries(&mut |_| Err(())).is_err()
     }
 
-    /// Replaces each call that stands for a subquery. An invalid part of the expression stays as
-    /// it is, for the compiler to report.
+    /// Replaces each subquery placeholder by the result of `replace`. Invalid parts of the
+    /// expression are left for the compiler to report.
     pub fn with_subqueries<E>(
         &self,
         replace: &mut dyn FnMut(&Scalar) -> Result<Scalar, E>,
@@ -59,12 +59,13 @@ impl Scalar {
         })
     }
 
-    /// The name, if the expression is a column without a table.
+    /// The column name, if the expression is just an unqualified column.
     pub fn column_name(&self) -> Option<&str> {
         self.tree().ok()?.unnested().as_name()
     }
 
-    /// The sides and the operator, if the expression is a comparison that NULL cannot satisfy.
+    /// The operands and the operator, if the expression is a comparison that is never true for
+    /// NULL.
     pub fn comparison(&self) -> Option<(Scalar, BinaryOperator, Scalar)> {
         match self.tree().ok()?.unnested() {
             Expr::Binary(left, op, right) if op.is_comparison() => {
@@ -74,7 +75,7 @@ impl Scalar {
         }
     }
 
-    /// `CASE WHEN condition THEN result … END`.
+    /// Builds `CASE WHEN condition THEN result … END`.
     pub fn first_where(place: &Text, branches: &[(Scalar, Scalar)]) -> Scalar {
         let words = branches.iter();
         let words = words.map(|(when, then)| when.words + then.words + 2);
@@ -91,7 +92,7 @@ impl Scalar {
         Scalar::of_tree(place, words.sum::<usize>() + 2, tree)
     }
 
-    /// `NOT` before this condition.
+    /// Builds `NOT self`.
     pub fn inverted(&self) -> Scalar {
         let tree = self
             .operand()
@@ -99,13 +100,13 @@ impl Scalar {
         Scalar::of_tree(self, self.words + 1, tree)
     }
 
-    /// `IS NOT NULL` after this value.
+    /// Builds `self IS NOT NULL`.
     pub fn has_value(&self) -> Scalar {
         let tree = self.operand().map(|tree| tree.null_test(true));
         Scalar::of_tree(self, self.words + 3, tree)
     }
 
-    /// `IS NOT DISTINCT FROM` between this value and the other.
+    /// Builds `self IS NOT DISTINCT FROM other`.
     pub fn null_safe_equality(&self, other: &Scalar) -> Scalar {
         let tree = self.operand().and_then(|left| {
             let right = other.operand()?;
@@ -114,7 +115,7 @@ impl Scalar {
         Scalar::of_tree(self, self.words + 4 + other.words, tree)
     }
 
-    /// This value, which fails with [`SEVERAL_ROWS`] if there is more than one row.
+    /// Wraps this value in a check that fails with [`SEVERAL_ROWS`] if `rows` is greater than 1.
     pub fn of_single_row(&self, rows: &Scalar) -> Scalar {
         let arguments = [
             rows.binary(BinaryOperator::Gt, &Scalar::number(self, 1)),

@@ -1,4 +1,4 @@
-//! Writes the time zone of a query into an expression, so that the tree alone says what it means.
+//! Makes the query's time zone explicit in an expression, so that the tree is self-contained.
 //!
 //! `hour(t)` becomes `hour(with_time_zone(t, 'Europe/Berlin'))`, and both sides of a comparison of
 //! times are read in the zone.
@@ -19,12 +19,13 @@ use crate::expression::function::zone::{instant_in, is_wall_clock};
 use crate::expression::{Invocation, time_literal};
 
 impl Scalar {
-    /// The expression as it is meant in a time zone. It keeps its spelling.
+    /// Attaches `zone` to the times that the expression reads. The source text is unchanged.
     pub fn in_time_zone(&self, zone: &str) -> Scalar {
         self.edited(|tree| {
             let mut open = vec![tree];
             while let Some(part) = open.pop() {
-                // A literal becomes a cast of a text, which needs nothing further.
+                // Do not descend into a typed literal that `attach` has turned into a finished
+                // cast.
                 if !attach(part, zone) && !is_column(part) {
                     open.extend(operands(part).unwrap_or_default());
                 }
@@ -32,7 +33,7 @@ impl Scalar {
         })
     }
 
-    /// The milliseconds since the epoch, if the expression is a time that depends on no record.
+    /// Evaluates a constant time to epoch milliseconds. `None` if it is not a constant time.
     pub fn constant_time(&self, zone: Option<&str>) -> Option<i64> {
         let value = self
             .compile(&mut Projection::default())
@@ -47,9 +48,10 @@ impl Scalar {
     }
 }
 
-/// Attaches the zone to the times that a node reads. Returns true if its operands are done too.
+/// Attaches the zone to the times that a node reads. Returns true if its operands need no visit.
 fn attach(node: &mut Expr, zone: &str) -> bool {
-    // An array of percentiles repeats its argument, so nested ones would multiply.
+    // Rewrite to standard syntax, except for aggregates: an array of percentiles repeats its
+    // argument, so nested ones would multiply the size of the tree.
     while !is_call_of_aggregate(node)
         && let Some(next) = standard(node)
             .ok()
@@ -68,7 +70,7 @@ fn attach(node: &mut Expr, zone: &str) -> bool {
         *node = cast(CastKind::Cast, &time, sql_type.clone());
         return true;
     }
-    // The default of this function's zone is that of the query.
+    // The zone argument of `to_timestamp_ltz(text, format)` defaults to the query's time zone.
     if let Expr::Call(function) = &*node
         && function.is_named("to_timestamp_ltz")
         && let Some([input, format]) = function.plain().as_deref()
@@ -83,7 +85,8 @@ fn attach(node: &mut Expr, zone: &str) -> bool {
     if compares_times(node) {
         for side in operands(node).unwrap_or_default() {
             *side = match (&*side, time_literal(side), find_zone(zone)) {
-                // A text stays a text, since the other side may be one that is no time.
+                // Keep a time literal as a string, since the other side may be a string that is not
+                // a time.
                 (Expr::Literal(..), Some((written, time)), Some(zone))
                     if is_wall_clock(written) =>
                 {
@@ -107,7 +110,7 @@ fn attach(node: &mut Expr, zone: &str) -> bool {
     false
 }
 
-/// True if a node compares something with a time, or orders columns, which may hold times.
+/// True if a node compares a value with a time, or compares columns by order: they may hold times.
 fn compares_times(node: &mut Expr) -> bool {
     use BinaryOperator::{DistinctFrom, Eq, Gt, GtEq, Lt, LtEq, NotDistinctFrom, NotEq};
     let is_order = match node {

@@ -1,7 +1,7 @@
 //! Pushes the conjuncts of a filter towards the scans.
 //!
-//! A conjunct may guard those after it, as `b <> 0` guards `a / b > 1`. So they keep their order,
-//! except at a join, where each input takes those that read only its own columns.
+//! A conjunct may guard later ones, as `b <> 0` guards `a / b > 1`. Conjuncts therefore keep their
+//! order, except at a join, where each input gets those that read only its own columns.
 
 use streamgauge_common::declared::DeclaredType;
 use streamgauge_common::value::Value;
@@ -14,13 +14,14 @@ use crate::expression::Node;
 use crate::logical::{ChangelogMode, ColumnRef, Firing, JoinBound, Operator, Relation, Scalar};
 
 impl Relation {
-    /// Moves what it can of this filter into its input, and removes the filter if nothing is left.
+    /// Pushes as many conjuncts as possible into the input, and removes the filter if none remain.
     pub(super) fn push_filter(&mut self, state_format: StateFormat) {
         let (Operator::Filter(condition), [input]) = (&mut self.operator, &mut self.inputs[..])
         else {
             return;
         };
-        // This is HAVING, which an aggregation at the root has as a part of itself.
+        // Leave a filter directly above an aggregation in place. It is HAVING, which an aggregation
+        // at the root evaluates itself.
         if let Operator::Aggregate(_) = input.operator {
             return;
         }
@@ -39,8 +40,8 @@ impl Relation {
         }
     }
 
-    /// Applies a condition over this relation within it. Returns false, and changes nothing, if it
-    /// cannot. `overtakes` says that an earlier conjunct stays above.
+    /// Pushes a condition down into this relation. Returns false, and changes nothing, if it
+    /// cannot. `overtakes` is true if an earlier conjunct stays above this relation.
     fn absorb(&mut self, condition: &Scalar, overtakes: bool, state_format: StateFormat) -> bool {
         match &mut self.operator {
             Operator::Filter(own) => {
@@ -55,7 +56,8 @@ impl Relation {
                 let mut parts = self.inputs.clone();
                 let is_absorbed = !overtakes
                     && parts.iter_mut().all(|part| {
-                        // Released plans push only a condition whose names are valid in each part.
+                        // As in released plans, push a condition only if its names are valid in
+                        // each input.
                         self.evaluates_like(part)
                             && self.types_in(condition) == part.types_in(&condition.unbound())
                             && part
@@ -80,10 +82,11 @@ impl Relation {
         }
     }
 
-    /// A condition over a union, with the names that this part has for the same columns.
+    /// Rewrites a condition over a union to use the column names of this input of the union.
     fn respelled(&self, condition: &Scalar, state_format: StateFormat) -> Option<Scalar> {
         let is_same = |name: &Scalar| name.bound(&self.naming()).as_column() == name.as_column();
-        // The earlier planner takes the name of the union for a field of the part.
+        // Keep the names for the earlier planner, which reads the union's name as a field of the
+        // input.
         if !state_format.binds_names() || condition.columns().iter().all(is_same) {
             return Some(condition.bound(&self.naming()));
         }
@@ -102,16 +105,18 @@ impl Relation {
             | Operator::Windows(_)
             | Operator::Unnest(_) => !overtakes,
             Operator::Join(join) => {
-                // Without its partner, a row of the other side would be joined with NULL.
+                // Do not filter the NULL-padded side of an outer join: rows of the other side would
+                // lose their match and be joined with NULL instead of dropped.
                 let is_always_there = match side {
                     0 => !join.kind.keeps_right(),
-                    // An earlier row would take the place of the one that is left out.
+                    // Filtering first would let another row become the nearest match.
                     _ if join.bound == JoinBound::Nearest => false,
                     _ => !join.kind.keeps_left() && !join.bound.is_temporal(),
                 };
                 is_always_there && self.evaluates_like(input) && !input.has_changelog()
             }
-            // A failure would be NULL above an aggregation, and an unreadable record below it.
+            // Push only conditions that cannot fail: an error gives NULL above an aggregation, but
+            // makes the record unreadable below it.
             Operator::Aggregate(aggregate) => {
                 let has_keys = self.columns_of(condition).is_ok_and(|it| !it.is_empty());
                 let compiled = condition.compile(&mut self.typed_projection());
@@ -125,7 +130,8 @@ impl Relation {
         }
     }
 
-    /// A record of a changelog on which a scan's filter fails would leave the old row in place.
+    /// True if any scan reads a changelog. Filters are not pushed into these, since a record on
+    /// which the filter fails would leave the old row in place.
     fn has_changelog(&self) -> bool {
         self.scans().any(|it| it.changelog != ChangelogMode::Append)
     }
@@ -159,7 +165,8 @@ impl Relation {
     }
 }
 
-/// True for tests for NULL, and for comparisons of a declared column with literals of its type.
+/// True if a condition cannot raise an error: it only tests for NULL, or compares declared columns
+/// with literals of their type.
 fn cannot_fail(node: &Node) -> bool {
     let fits = |column: &Node, literal: &Node| match (column, literal) {
         (Node::Field { declared, .. }, Node::Literal(value)) => match declared {

@@ -1,13 +1,13 @@
-//! Rewrites a plan so that a subquery, a view or WITH costs what the flat statement does:
+//! Rewrites a plan so that a subquery, a view or WITH costs no more than the equivalent flat query:
 //! `projections.rs` removes their projections, and `filters.rs` pushes conditions towards the
 //! scans.
 //!
-//! No rewrite changes the rows, the retractions or the watermarks of a query. A record that a moved
-//! condition excludes counts as filtered, as in the flat statement. It is no longer late or
-//! unreadable for the operators that the condition has passed.
+//! No rewrite changes the rows, the retractions or the watermarks of a query. A record that a
+//! pushed-down condition excludes counts as filtered, as in the flat query, and not as late or
+//! unreadable in the operators above that condition.
 //!
-//! The plan must be free of errors. The rewrites follow from it alone, and are a part of the
-//! planner's version: other ones would give a running job other state.
+//! The plan must be free of errors. The rewrites depend only on the plan, and are fixed for each
+//! planner version, since different rewrites would change the state of a running job.
 
 mod filters;
 mod projections;
@@ -19,7 +19,8 @@ use super::{ColumnRef, LogicalPlan, Operator, Relation, Scalar};
 use crate::declaration::StateFormat;
 
 impl LogicalPlan {
-    /// `None` if no rewrite applies. `time_field` is that of the job.
+    /// Returns the optimised plan, or `None` if no rewrite applies. `time_field` is the job's time
+    /// field.
     pub fn optimized(
         &self,
         time_field: Option<&Scalar>,
@@ -39,7 +40,7 @@ impl Relation {
         match self.operator {
             Operator::Filter(_) => self.push_filter(state_format),
             Operator::Project(_) | Operator::Aggregate(_) => while self.merge_projection() {},
-            // The parts of a union stay projections.
+            // The inputs of a union must remain projections.
             Operator::Union => {}
             _ => {
                 for input in &mut self.inputs {
@@ -49,8 +50,8 @@ impl Relation {
         }
     }
 
-    /// Rewrites an expression over this relation for the input that has all its columns, and
-    /// returns that input's number too.
+    /// Rewrites an expression over this relation as one over the input that supplies all its
+    /// columns. Returns that input's index and the new expression.
     pub fn below(&self, expression: &Scalar) -> Option<(usize, Scalar)> {
         if expression.has_unnamed_columns() {
             return None;
@@ -58,7 +59,7 @@ impl Relation {
         let (mut side, mut is_same) = (None, true);
         let rewritten = expression.with_columns(&mut |name| {
             let column = self.column(name);
-            // The record of a scan has no `_time`, and that of a joined row is the later one.
+            // Do not move `_time`: a scan's record has none, and a joined row has the later of two.
             if !matches!(&column, ColumnRef::Of(_, origin) if *origin != Origin::EventTime) {
                 return None;
             }
@@ -79,7 +80,8 @@ impl Relation {
                 (ColumnRef::Of(at, origin), _) if origin != Origin::EventTime => {
                     input.name_of(at, &origin, name)?
                 }
-                // A computed column makes its row unreadable even where CASE or OR would skip it.
+                // Inline a computed column only if it is always evaluated. An error in it must make
+                // the row unreadable even where CASE or OR would skip it.
                 (ColumnRef::Expression(computed), _) if expression.reads_all_columns() => {
                     let columns = input.columns_of(&computed).ok()?;
                     let has_time = columns.iter().any(|it| it.1 == Origin::EventTime);
@@ -95,7 +97,8 @@ impl Relation {
         } else {
             rewritten
         };
-        // A constant fits any input, but a scan has none.
+        // An expression without columns goes to the first input. A scan has no input, and gives
+        // `None`.
         let side = side.or(self.inputs.first().map(|_| 0))?;
         Some((side, rewritten))
     }

@@ -7,7 +7,7 @@ use crate::logical::{
 };
 
 impl Relation {
-    /// Takes over the projection right below this operator. Returns false if it cannot.
+    /// Merges the projection directly below into this operator. Returns false if it cannot.
     pub(super) fn merge_projection(&mut self) -> bool {
         let Some(operator) = self.inputs.first().and_then(|it| it.merged(&self.operator)) else {
             return false;
@@ -16,7 +16,7 @@ impl Relation {
         true
     }
 
-    /// An operator that gives over the input of this projection what `above` gives over its rows.
+    /// Rewrites `above`, the parent of this projection, to read the projection's input directly.
     fn merged(&self, above: &Operator) -> Option<Operator> {
         let Operator::Project(own) = &self.operator else {
             return None;
@@ -35,7 +35,7 @@ impl Relation {
                 },
                 omitted: above.omitted.clone(),
             }),
-            // MAX takes arrays and objects only from the column of this name.
+            // Keep a scalar subquery's column: MAX accepts arrays and objects only under that name.
             Operator::Aggregate(_) if own.columns.iter().any(|it| it.name == SINGLE_VALUE) => {
                 return None;
             }
@@ -81,7 +81,8 @@ impl Relation {
             name: self.name.clone(),
             ..source.clone()
         };
-        // A path may begin with either name.
+        // Check below that renaming the scan changes no expression over it, since a path may begin
+        // with the old or the new name.
         let computed = scan.schema.computed.iter();
         let mut reads = Vec::from_iter(computed.map(|it| Scalar::of_computed(&self.place, &it.1)));
         reads.extend(condition.into_iter().chain(time_field).cloned());

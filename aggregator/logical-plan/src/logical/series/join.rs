@@ -1,4 +1,4 @@
-//! The key and the time of joined rows.
+//! Derives the key and the time of joined rows.
 
 use streamgauge_common::expr::BinaryOperator;
 use streamgauge_formats::decode::naming::{Metadata, Origin};
@@ -9,11 +9,12 @@ use crate::logical::{ColumnRef, Firing, Join, JoinBound, Operator, Relation, Rol
 
 const NO_BOUND: &str = "a join without a bound on time gives its rows no time; help: bound it by \
                         an interval, or join the results of windows on window_end";
-/// The record key of a row changes when it finds or loses its partner.
+/// The reason why a revised outer join has no key: a row's record key changes when the row gains or
+/// loses its match.
 const REVISED_OUTER: &str = "the rows of an outer join change their keys when they are revised";
 const FULL: &str = "either side of a full join may lack the key";
 
-/// A part of the condition that equates a value of each side.
+/// An equality in the join condition between a value of the left side and one of the right.
 struct Equality {
     name: String,
     sides: [Lineage; 2],
@@ -90,7 +91,7 @@ impl Relation {
         }
     }
 
-    /// True if the equalities give the whole key of this table.
+    /// True if the equalities cover this table's whole key, so that at most one row matches.
     fn has_one_row_for(&self, equalities: &[Equality]) -> bool {
         let is_given = |column: Lineage| equalities.iter().any(|it| it.sides[1] == column);
         let is_named = |name: &String| is_given(self.named(name));
@@ -136,7 +137,8 @@ impl Relation {
     }
 }
 
-/// Of two sides whose partners have the same time, one in whose windows all joined rows lie.
+/// For a join whose matching rows have the same time, returns a side whose windows contain all
+/// joined rows.
 fn side_with_all_windows(join: &Join, sides: &[Rows; 2]) -> Option<usize> {
     let step_ms = |side: usize| sides[side].windows.as_ref()?.step_ms(0);
     match join.kind {
@@ -147,7 +149,7 @@ fn side_with_all_windows(join: &Join, sides: &[Rows; 2]) -> Option<usize> {
     }
 }
 
-/// The side whose time each joined row has, if partners are a fixed time apart.
+/// Returns the side that gives each joined row its time, if matching rows are a fixed time apart.
 fn side_with_time(join: &Join) -> Result<Option<usize>, &'static str> {
     let JoinBound::Interval {
         before_ms,
@@ -161,7 +163,7 @@ fn side_with_time(join: &Join) -> Result<Option<usize>, &'static str> {
     Ok((before_ms.saturating_add(after_ms) == 0 && !keeps_other).then_some(side))
 }
 
-/// The keys of both sides together. A side without a key contributes none.
+/// Combines the keys of both sides of a join. A side without a key contributes nothing.
 fn joined_key(kind: JoinKind, sides: &[Rows; 2], equalities: &[Equality]) -> Key {
     let first = usize::from(kind == JoinKind::Right);
     let mut parts: Vec<KeyPart> = Vec::new();
@@ -175,7 +177,7 @@ fn joined_key(kind: JoinKind, sides: &[Rows; 2], equalities: &[Equality]) -> Key
             let others = Vec::from_iter(equal.map(|it| it.sides[1 - side].clone()));
             match (kind, side == first) {
                 (JoinKind::Inner, _) => part.columns.extend(others),
-                // The columns of the other side are NULL in a row without a partner.
+                // In an outer join, the columns of the second side are NULL in an unmatched row.
                 (_, false) if !others.is_empty() => part.columns = others,
                 _ => {}
             }

@@ -2,8 +2,8 @@
 //! time series. `operators.rs` and `join.rs` derive them for each operator from its inputs.
 //!
 //! Readers take a row's time from its record's timestamp, and its key from its columns. A revision
-//! replaces the record with the same key, and a tombstone has nothing but that key. So if a query
-//! revises its rows, each series and window must have a record key of its own.
+//! replaces the record with the same key, and a tombstone contains only that key. So if a query
+//! revises its rows, each pair of series and window needs a distinct record key.
 
 mod join;
 mod operators;
@@ -20,19 +20,19 @@ use crate::expression::AggregateCall;
 /// The rows of a job as time series.
 #[derive(Clone, Debug)]
 pub struct Series {
-    /// The columns that name a series, each with its place in the key of a tombstone.
+    /// The columns that identify a series, each with its path in a tombstone's record key.
     pub key: Vec<(String, Vec<PathStep>)>,
-    /// The other columns, each with the aggregate of the row's window whose value it is.
+    /// The other columns, each with the window aggregate that computes it, if there is one.
     pub values: Vec<(String, Option<AggregateCall>)>,
     /// The formula of each of `values`.
     pub formulas: Vec<Formula>,
-    /// `None` if the rows come at any time.
+    /// The windows of the rows. `None` if their times are not aligned to windows.
     pub windows: Option<WindowAssigner>,
-    /// If rows are revised: the place of the window's end or time in the key of a tombstone.
+    /// If rows are revised: the path of the window's end or time in a tombstone's record key.
     pub window_in_key: Option<(Vec<PathStep>, Role)>,
     /// True if a series has at most one row in a window.
     pub is_unique: bool,
-    /// True if a window without a row had no records.
+    /// True if a missing row means that its window had no records.
     pub is_complete: bool,
     pub kind: RowKind,
 }
@@ -40,40 +40,41 @@ pub struct Series {
 /// What a row means to an alert rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowKind {
-    /// The value of a series, from a window or from OVER. It holds until the next one.
+    /// A value of a series, from a window or from OVER. It is valid until the next sample.
     Sample,
-    /// Something that happened to a key, such as a match of a pattern.
+    /// An event with a key, such as a match of a pattern.
     KeyedEvent,
-    /// An event that belongs to no series. `select *` may have passed on columns of any name.
+    /// An event that belongs to no series. After `select *`, it may have unknown columns.
     Event { has_unknown_columns: bool },
 }
 
 /// The results of another job that a scan reads.
 pub struct Upstream {
     pub series: Series,
-    /// True if the scan's event time is the timestamp of the results.
+    /// True if the scan uses the record timestamp of the results as its event time.
     pub keeps_time: bool,
 }
 
-/// What the derivation needs to know beyond the operators.
+/// The inputs, other than the operators, for deriving the series of a job.
 pub struct Context<'c> {
-    /// `None` for a topic whose records are no time series.
+    /// Looks up the job results that a scan reads. `None` if its topic is not a time series.
     pub upstream: &'c dyn Fn(&Scan) -> Option<Upstream>,
-    /// Compiles the columns of an aggregation.
+    /// Compiles the columns of an aggregation into formulas.
     pub formulas: &'c dyn Fn(&Aggregate, &mut Projection, &AggregatedRows) -> Vec<Formula>,
     /// The columns of the declared `key`.
     pub key: &'c [String],
     pub has_raw_key: bool,
     /// True if a record can replace or delete an earlier one.
     pub revises: bool,
-    /// True if the event times are those of a clock, so that no operator needs to order them.
+    /// True if event time comes from a clock, so that no operator needs to sort the rows.
     pub follows_clock: bool,
     pub has_legacy_planner: bool,
-    /// True if events without a key or an order will do.
+    /// True if the caller also accepts events that have no key or order.
     pub takes_events: bool,
 }
 
-/// A value, named by the operator that makes it. Columns that only pass it on are equal to it.
+/// Identifies a value by the operator that produces it. Columns that only forward the value have
+/// the same lineage.
 #[derive(Clone, Debug, PartialEq)]
 struct Lineage {
     operator: *const Relation,
@@ -82,39 +83,39 @@ struct Lineage {
 
 #[derive(Clone, Debug)]
 struct KeyPart {
-    /// As the query spells it.
+    /// The name as written in the query.
     name: String,
-    /// Any of these has its value.
+    /// The columns that hold this part's value. Any one of them can be used.
     columns: Vec<Lineage>,
-    /// Its place in the [key of the row](Origin::RowKey).
+    /// The path of this part in the [key of the row](Origin::RowKey).
     path: Vec<PathStep>,
 }
 
 #[derive(Clone, Debug)]
 enum Key {
-    /// Holds the reason.
+    /// The rows have no key, for the given reason.
     Missing(&'static str),
-    /// The equalities of a join. Any other key takes their place.
+    /// A fallback key made of a join's equality columns. Any other key replaces it.
     Joined(Vec<KeyPart>),
-    /// Several rows can have this key at one time.
+    /// Several rows with the same time can have this key.
     Shared(Vec<KeyPart>),
-    /// One row in a window has this key.
+    /// At most one row in a window has this key.
     Unique(Vec<KeyPart>),
 }
 
-/// What is known of the rows of a relation.
+/// The derived properties of a relation's rows, such as their key and windows.
 #[derive(Clone, Debug)]
 pub struct Rows {
     key: Key,
-    /// Set while each row has the last millisecond of one of these windows as its time.
+    /// Set if each row's time is the last millisecond of one of these windows.
     windows: Option<WindowAssigner>,
-    /// The columns with the bounds of that window.
+    /// The columns that hold the bounds of a row's window.
     bounds: Vec<(Lineage, Role)>,
     window_in_key: Option<(Vec<PathStep>, Role)>,
-    /// True if no row follows a watermark that has passed it, except within a known lateness.
+    /// True if no row arrives behind the watermark by more than a known lateness.
     follows_watermark: bool,
     is_complete: bool,
-    /// True for all rows of OVER. After a filter, none may follow that ends an alert.
+    /// True for the unfiltered rows of OVER. A filter may drop the row that would resolve an alert.
     are_samples: bool,
     aggregates: Vec<(Lineage, AggregateCall)>,
     formulas: Vec<(Lineage, Formula)>,
@@ -129,7 +130,8 @@ const NO_ORDER: &str = "its rows are single records in the order of their arriva
                         a time";
 
 impl Relation {
-    /// Call this on the root. An error says why the rows are no time series, and what to add.
+    /// Derives the time series of a query; call it on the root. An error explains why the rows are
+    /// not a time series, and what to add.
     pub fn series(&self, context: &Context<'_>) -> Result<Series, String> {
         let rows = self.rows(context).map_err(str::to_owned)?;
         match self.keyed_series(&rows, context) {
@@ -172,7 +174,7 @@ impl Relation {
         columns.retain(|(name, _)| {
             !WINDOW_COLUMNS.contains(&name.as_str()) && series.key.iter().all(|it| it.0 != *name)
         });
-        // A chart begins with the first column.
+        // Move time columns to the end, because a chart initially shows the first column.
         columns.sort_by_key(|(_, column)| rows.times.contains(column));
         series.formulas = Vec::from_iter(columns.iter().map(|it| match series.is_unique {
             true => rows.formula(&it.1),
@@ -194,7 +196,7 @@ impl Relation {
         }
     }
 
-    /// The columns of the results that are known by name.
+    /// The output columns whose names are known, each with its lineage.
     fn outputs(&self, rows: &Rows) -> Vec<(String, Lineage)> {
         let names = self.scope().into_iter().flat_map(|it| it.schema.columns);
         let mut columns = Vec::from_iter(names.map(|name| (name.clone(), self.named(&name))));
@@ -208,7 +210,7 @@ impl Relation {
                 }
             }
         }
-        // Alert records and labels spell the names of columns without escapes.
+        // Drop names that need escaping, since alert records and labels write them unescaped.
         let needs_escape = |letter: char| letter.is_control() || "\"\\".contains(letter);
         columns.retain(|(name, _)| !name.contains(needs_escape));
         columns
@@ -292,7 +294,7 @@ impl Rows {
                     "its rows lack their key '{name}'; help: select it by that name"
                 ));
             };
-            // After a full join, a bound is the COALESCE of two.
+            // Also match by name: after a full join, a window bound is a COALESCE of both sides.
             match self.role(column).or(role_named(name)) {
                 Some(Role::WindowStart) => {}
                 Some(role) => window_in_key = Some((member(name), role)),

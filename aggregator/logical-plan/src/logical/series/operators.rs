@@ -1,4 +1,4 @@
-//! What each operator with one input makes of the key and the time of its rows.
+//! Derives the key and the time of the output rows of each operator with one input.
 
 use streamgauge_aggregates::window::WindowAssigner;
 use streamgauge_formats::decode::naming::{FlowColumn, Naming};
@@ -18,7 +18,8 @@ const NOT_PER_WINDOW: &str = "it ranks the rows of all times together; help: ran
                               window, and add window_start and window_end to PARTITION BY";
 
 impl Relation {
-    /// An error says why the rows have no time.
+    /// Derives the key and the time of this relation's rows. An error explains why they have no
+    /// time.
     pub fn rows(&self, context: &Context<'_>) -> Result<Rows, &'static str> {
         let below = || self.inputs[0].rows(context);
         Ok(match &self.operator {
@@ -41,7 +42,7 @@ impl Relation {
                 let mut rows = below()?.at_any_time();
                 rows.set_windows(self, window.assigner(), self.window_columns());
                 if self.window_columns() != WINDOW_COLUMNS {
-                    // The pairs of a flat window join have the times of their records.
+                    // The rows of a flat window join keep their records' times, not the window's.
                     rows.windows = None;
                 }
                 rows
@@ -209,7 +210,7 @@ impl Relation {
         if rank.firing == Firing::Final && matches!(rows.key, Key::Unique(_)) {
             return Ok(rows);
         }
-        // A revision rewrites a rank, and does not say which row has lost it.
+        // The key includes the rank: a revision overwrites a rank without naming its previous row.
         if rank.limit != Some(1) {
             let is_taken = rank.partition_by.iter().any(|it| it.name == "rank");
             parts.push(KeyPart {
@@ -286,7 +287,8 @@ impl Rows {
         self.windows = windows;
     }
 
-    /// Removes the window's bounds from a key. Returns the place of one that tells the window.
+    /// Removes the window bounds from a key. Returns the path and role of one that identifies the
+    /// window: its end or its time.
     fn take_window(&self, parts: &mut Vec<KeyPart>) -> Option<(Vec<PathStep>, Role)> {
         let role = |part: &KeyPart| part.columns.iter().find_map(|it| self.role(it));
         let bounds = Vec::from_iter(
@@ -298,7 +300,7 @@ impl Rows {
         bounds.into_iter().find(|it| it.1 != Role::WindowStart)
     }
 
-    /// The rows after an operator that may pass each on several times.
+    /// The properties of the rows after an operator that may emit each row several times.
     pub(super) fn multiplied(mut self) -> Rows {
         if let Key::Unique(parts) = self.key {
             self.key = Key::Shared(parts);
@@ -307,7 +309,7 @@ impl Rows {
         self
     }
 
-    /// The rows after an operator that gives them other times than those of their windows.
+    /// The properties of the rows after an operator whose output times are not window times.
     pub(super) fn at_any_time(self) -> Rows {
         Rows {
             windows: None,
@@ -319,7 +321,7 @@ impl Rows {
         }
     }
 
-    /// The key of each row becomes a member of another one.
+    /// Nests the record key of each row under the member `name` of an enclosing key.
     pub(super) fn nest_key(&mut self, name: &str) {
         let parts = match &mut self.key {
             Key::Missing(_) => &mut [][..],

@@ -54,7 +54,7 @@ pub fn call(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
     Ok(call.into())
 }
 
-/// Takes all up to the closing parenthesis.
+/// Parses a call's arguments and trailing clauses, up to and including the closing parenthesis.
 fn arguments(call: &mut FunctionCall, parts: &mut Parts<'_>) -> Result<(), LowerError> {
     call.distinct = parts
         .one_of(&["DISTINCT", "ALL"])
@@ -134,7 +134,7 @@ fn order_key(parts: &mut Parts<'_>) -> Result<OrderKey, LowerError> {
     })
 }
 
-/// Takes the operands of a function with keywords among them. `None` for any other function.
+/// Lowers a function with keyword syntax, such as `EXTRACT(… FROM …)`. `None` for any other.
 fn form(word: &Token, parts: &mut Parts<'_>) -> Result<Option<Form>, LowerError> {
     use FormKind::{CeilTo, Extract, FloorTo, Function, Reversed};
     let function = word.text().to_ascii_uppercase();

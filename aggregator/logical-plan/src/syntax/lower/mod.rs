@@ -1,7 +1,7 @@
-//! Turns the syntax tree of an expression into the tree that is compiled.
+//! Lowers the syntax tree of an expression to the tree that the expression compiler takes.
 //!
-//! The parser has found the operands, and has kept any words between them. Here those words are
-//! checked. SQL that nothing computes becomes [`Expr::Unsupported`].
+//! The parser has identified the operands and kept the words between them unchecked. This module
+//! validates those words. SQL that is not implemented becomes [`Expr::Unsupported`].
 
 mod calls;
 mod parts;
@@ -27,7 +27,7 @@ pub(super) use parts::LowerError;
 use parts::Parts;
 use types::sql_type;
 
-/// Beside the clocks, SQL calls these without parentheses. A field may have such a name.
+/// Functions that SQL calls without parentheses, as it does `CLOCKS`. A field may have such a name.
 const USERS: [&str; 4] = ["CURRENT_CATALOG", "CURRENT_USER", "SESSION_USER", "USER"];
 
 type Lowered = Result<Expr, LowerError>;
@@ -100,7 +100,7 @@ fn name(word: &Token) -> Result<Name, LowerError> {
     Ok(Name { value, quote })
 }
 
-/// A constant, after its type if it has one.
+/// Lowers a literal, which may be preceded by its type, as in `DATE '2026-03-02'`.
 fn literal(tokens: Vec<Token>) -> Lowered {
     let Some((value, written)) = tokens.split_last() else {
         return Err(LowerError::default());
@@ -119,7 +119,7 @@ fn literal(tokens: Vec<Token>) -> Lowered {
     })
 }
 
-/// A constant or a name that is one token.
+/// Lowers a single token: a literal or a name.
 fn scalar(token: &Token) -> Lowered {
     let literal = match &token.kind {
         TokenKind::Number(digits, is_long) => Literal::Number {
@@ -161,7 +161,7 @@ fn access(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
     }
     match (&value, &access) {
         (Expr::Unsupported { .. }, _) => return Ok(value),
-        // The path is a column, and the slice a call.
+        // Parenthesise the column, since a slice is a function call and not part of its path.
         (Expr::Column(_), Access::Slice(..)) => value = Expr::Nested(value.into()),
         (Expr::Column(_), _) => return Ok(unsupported(node, NO_INDEX)),
         (Expr::Call(_) | Expr::Array { .. } | Expr::Nested(_) | Expr::Access(..), _) => {}
@@ -241,7 +241,7 @@ fn infix(node: &syntax::Expr, written: &str, parts: &mut Parts<'_>) -> Lowered {
     Ok(left)
 }
 
-/// The right side may be `ANY(array)` or its like.
+/// Builds a binary operation, or a quantified one if `right` is ANY, SOME or ALL of an array.
 fn binary(left: Expr, operator: BinaryOperator, right: Expr) -> Expr {
     if let Expr::Call(call) = &right
         && let Some(quantifier) = [Quantifier::Any, Quantifier::Some, Quantifier::All]
@@ -267,7 +267,7 @@ fn other(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
             let reason = format!("unknown function '{}': its name has no dots", name.spelling);
             return Ok(unsupported(node, &reason));
         }
-        // The operator lacks its last operand.
+        // An infix operator lacks its last operand. Skip it, so that the error is at the end.
         if infix_at(&Cursor::new(&parts.clone().words())).is_some() {
             parts.rest = &[];
         }
@@ -290,7 +290,7 @@ fn other(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
         },
         () if parts.take("{") => odbc(parts)?,
         () => {
-            // The name before `=>` is no operand, and not the error either.
+            // Skip a leading name, as before `=>`, so that the error points at what follows it.
             if first.name().is_some() {
                 parts.skip();
             }
@@ -335,7 +335,7 @@ fn interval(parts: &mut Parts<'_>) -> Lowered {
     })))
 }
 
-/// `{fn name(…)}`, or a literal such as `{d '2026-03-02'}`.
+/// Lowers an ODBC escape: `{fn name(…)}`, or a literal such as `{d '2026-03-02'}`.
 fn odbc(parts: &mut Parts<'_>) -> Lowered {
     let is_call = parts.take("fn");
     let lowered = match (is_call, parts.operand().map(|it| it.to_tokens()).as_deref()) {
@@ -363,7 +363,7 @@ fn odbc(parts: &mut Parts<'_>) -> Lowered {
     Ok(lowered)
 }
 
-/// A unit of time, in upper case if it is one of SQL's.
+/// The text of a time unit, in upper case if it is a standard SQL unit.
 fn unit(word: &Token) -> String {
     match &word.kind {
         TokenKind::Word(it) if !matches!(it.keyword, Keyword::NoKeyword | Keyword::MIN) => {

@@ -1,4 +1,4 @@
-//! A position among the words and operands of one node.
+//! A cursor over the tokens and operands of one syntax node.
 
 use std::fmt::Display;
 
@@ -9,12 +9,12 @@ use crate::syntax::expr as syntax;
 use crate::syntax::expr::Piece;
 use crate::syntax::token::Token;
 
-/// A token that cannot stand in its place, or after which something is missing.
+/// A syntax error: `token` is unexpected or, if `is_last`, something is missing after it.
 #[derive(Default)]
 pub struct LowerError {
     pub token: Option<Box<Token>>,
     pub is_last: bool,
-    /// The keyword that belongs there.
+    /// The keyword that was expected.
     pub expected: Option<&'static str>,
 }
 
@@ -47,7 +47,7 @@ impl<'n> Parts<'n> {
         self.rest = self.rest.get(1..).unwrap_or_default();
     }
 
-    /// True if these keywords or signs come next. Spaces separate them.
+    /// True if the next tokens match `phrase`, a space-separated list of keywords or symbols.
     pub fn is_at(&self, phrase: &str) -> bool {
         self.clone().take(phrase)
     }
@@ -60,12 +60,12 @@ impl<'n> Parts<'n> {
         rest.map(|rest| self.rest = rest).is_some()
     }
 
-    /// Takes the first of these that is spelled as what comes next.
+    /// Consumes and returns the first item of `all` whose text matches the next tokens.
     pub fn one_of<T: Copy + Display>(&mut self, all: &[T]) -> Option<T> {
         all.iter().copied().find(|it| self.take(&it.to_string()))
     }
 
-    /// Takes a phrase that must come next.
+    /// Consumes `phrase`, or fails if it is not next.
     pub fn after(&mut self, phrase: &'static str) -> Result<&mut Self, LowerError> {
         match self.take(phrase) {
             true => Ok(self),
@@ -103,12 +103,12 @@ impl<'n> Parts<'n> {
         Ok(word)
     }
 
-    /// Takes the tokens up to the next operand.
+    /// Consumes the tokens up to the next operand.
     pub fn words(&mut self) -> Vec<Token> {
         std::iter::from_fn(|| self.word().ok().cloned()).collect()
     }
 
-    /// The operand that comes next, without taking it.
+    /// Peeks at the next part, if it is an operand.
     pub fn operand(&self) -> Option<&'n syntax::Expr> {
         self.rest.first()?.operand()
     }
@@ -122,14 +122,14 @@ impl<'n> Parts<'n> {
         self.optional_value()?.ok_or_else(|| self.error())
     }
 
-    /// A value, and the parenthesis after it.
+    /// Lowers the next operand, and consumes the `)` after it.
     pub fn closed_value(&mut self) -> Lowered {
         let value = self.value()?;
         self.after(")")?;
         Ok(value)
     }
 
-    /// At least one item. Commas separate them.
+    /// Parses a non-empty, comma-separated list with `item`.
     pub fn list<T>(
         &mut self,
         mut item: impl FnMut(&mut Self) -> Result<T, LowerError>,
@@ -141,14 +141,14 @@ impl<'n> Parts<'n> {
         Ok(items)
     }
 
-    /// A list of values, and the bracket that closes it.
+    /// Lowers a comma-separated list of values, and consumes the bracket `close` after it.
     pub fn values(&mut self, close: &'static str) -> Result<Vec<Expr>, LowerError> {
         let values = self.list(Parts::value)?;
         self.after(close)?;
         Ok(values)
     }
 
-    /// Takes the tokens up to the parenthesis that closes the current one.
+    /// Consumes the tokens before the closing parenthesis of the current list.
     pub fn rest_of_list(&mut self) -> Vec<Token> {
         let (mut tokens, mut depth) = (Vec::new(), 0);
         while let Some(next) = self.rest.first() {

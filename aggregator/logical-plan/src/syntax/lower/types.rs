@@ -6,7 +6,7 @@ use streamgauge_common::expr::{SqlType, TypeKind};
 use crate::syntax::cursor::Cursor;
 use crate::syntax::token::{Token, text_of};
 
-/// The types of other dialects, each after the standard one that it stands for.
+/// Each standard type, with its comma-separated synonyms in other dialects.
 const SYNONYMS: [(&str, &str); 7] = [
     ("SMALLINT", "INT2,Int16"),
     (

@@ -15,9 +15,9 @@ use crate::events::{Written, source_id, write_object};
 #[derive(Debug)]
 pub struct Columns<'a> {
     pub row: Row<'a>,
-    /// The slots that have no single value, with their JSON.
+    /// The slots that hold no scalar value, each with its JSON text.
     texts: Vec<(usize, &'a str)>,
-    /// Gets the count of the row's bad values in the end.
+    /// The counter to which the row's bad values are added on drop.
     bad_values: &'a Counter,
 }
 
@@ -31,7 +31,7 @@ impl Drop for Columns<'_> {
 }
 
 impl<'a> Columns<'a> {
-    /// All columns are NULL at first.
+    /// Creates a row in which all columns are NULL.
     pub fn new(flow: &'a Flow) -> Columns<'a> {
         let mut row = Row::new();
         row.fields
@@ -44,8 +44,8 @@ impl<'a> Columns<'a> {
         }
     }
 
-    /// Takes the columns of one input. The bytes are this flow's own encoding; a damaged log is
-    /// noticed by its checksum before it gets here.
+    /// Decodes one input's columns from `part` into `slots`. The flow itself encoded these bytes,
+    /// and the log's checksum detects corruption before this point.
     pub fn load(&mut self, slots: impl Iterator<Item = usize>, mut part: &'a [u8]) {
         for slot in slots {
             let Some(json) = load_column(&mut part, &mut self.row.fields[slot]) else {
@@ -74,7 +74,7 @@ impl Flow {
         self.bad_values.take() + of_matches
     }
 
-    /// Passes on a decoded record of an input as a row that is joined to nothing.
+    /// Calls `visit` with a decoded record of `input` as a flow row, with other inputs NULL.
     pub fn visit_sample(&self, input: usize, record: &Row<'_>, visit: impl FnOnce(&Row<'_>)) {
         let (mut bytes, mut position) = (Vec::new(), Position::default());
         position.partition = source_id(input, 0);
@@ -83,7 +83,7 @@ impl Flow {
             let tuple = Tuple::new(position, bytes.into());
             let columns = self.columns_of(&tuple);
             visit(&columns.row);
-            // The job has counted the bad values of this record already.
+            // Discard the count of bad values: the job has already counted them for this record.
             columns.row.bad_values.take();
         }
     }
@@ -108,8 +108,8 @@ impl Flow {
         columns
     }
 
-    /// A tuple as a dead letter. Merge does not have its records, so the value is an object of the
-    /// columns that the job uses.
+    /// Converts a tuple to a dead letter. Merge does not have the source records, so the value is
+    /// an object of the columns that the job uses.
     pub fn record_of(&self, tuple: &Tuple) -> SourceRecord {
         let columns = self.columns_of(tuple);
         let mut object = JsonObject::new();
@@ -123,7 +123,7 @@ impl Flow {
 }
 
 impl Selection {
-    /// The record of a joined tuple.
+    /// Builds the output record for a joined tuple.
     pub fn write(&self, columns: &Columns<'_>, timestamp: i64) -> Result<Written, String> {
         let record_key = |slot: &usize| match columns.row.field(*slot) {
             Field::Value(Value::String(key)) => Some(key.as_bytes().to_vec()),

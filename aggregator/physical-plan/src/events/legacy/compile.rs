@@ -18,8 +18,8 @@ use crate::events::input::InputColumn;
 use crate::events::{FlowCompiler, is_record_key, may_have_time};
 
 impl Flow {
-    /// `projection` has the declaration's `naming`, and `grouping` was compiled with it. The flow
-    /// must not be used if there are errors.
+    /// Compiles the flow, which must not be used if there are errors. `projection` has the
+    /// declaration's `naming`, and `grouping` was compiled with it.
     pub fn compile(
         declaration: &Declaration,
         projection: &mut Projection,
@@ -53,7 +53,8 @@ impl Flow {
             }
             (None, None) => {
                 if join_windows.is_some() && grouping.windows.has_overlaps() {
-                    // A pair is made once for each of its windows, and counts in that one alone.
+                    // Aggregate by steps: a pair is joined once per window, and counts only in that
+                    // one.
                     grouping.windows = grouping.windows.steps();
                 }
                 Sink::Windows(grouping)
@@ -90,7 +91,7 @@ impl Flow {
     }
 }
 
-/// The delay behind a join, given that of its left side.
+/// The watermark delay after `join`, given `delay_ms`, the delay of its left side.
 fn delay_after(join: &Join, delay_ms: i64, windows: &WindowAssigner) -> i64 {
     match join.within {
         _ if join.kind == JoinKind::Inner => delay_ms,
@@ -159,7 +160,8 @@ impl FlowCompiler<'_> {
             predicate,
             ..
         } = self.declaration;
-        // If an outer join can put NULL in a record's place, leaving it out would make new results.
+        // Filter an input early only if no outer join pads it with NULL. Otherwise, dropping a
+        // record would create new results.
         let is_always_there = |input: &usize| {
             let (own, later) = joins.split_at(*input);
             own.last()
@@ -209,7 +211,7 @@ impl FlowCompiler<'_> {
             None if is_table && !may_have_time(&declaration.time_source(), source, &projection) => {
                 None
             }
-            // The plan reports the errors in the job's own time.
+            // Ignore errors in the job's own time field: the plan reports them.
             None => EventTime::compile(&declaration.time_source(), &mut projection).ok(),
             Some(time) => time.field.as_ref().and_then(|field| {
                 self.take(

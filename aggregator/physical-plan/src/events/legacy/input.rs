@@ -20,13 +20,13 @@ use crate::events::input::InputColumn;
 const HAS_VALUE: u8 = 1;
 const HAS_SUBSTITUTE_TIME: u8 = 2;
 
-/// The event of a table.
+/// A decoded event of a table input: the upsert or deletion of one key.
 pub struct TableChange<'a> {
     /// The record's key, encoded like a join's key.
     pub key: &'a [u8],
-    /// `None` deletes the key.
+    /// The encoded columns; `None` for a deletion.
     pub columns: Option<&'a [u8]>,
-    /// True if the job goes by a field that the record lacks, so that it has its Kafka timestamp.
+    /// True if the record lacks the job's time field, so its Kafka timestamp is used instead.
     pub has_substitute_time: bool,
 }
 
@@ -45,7 +45,7 @@ impl TableChange<'_> {
 }
 
 impl Flow {
-    /// See [`Reading::Event`].
+    /// Decodes a record and appends its event to `out`; see [`Reading::Event`].
     pub fn read<'a>(
         &self,
         source: i32,
@@ -153,7 +153,7 @@ impl Input {
             })
     }
 
-    /// `row` is `None` for a deletion.
+    /// Appends the event of a table record. `row` is `None` for a deletion.
     fn read_version(
         &self,
         record: &RecordRef<'_>,

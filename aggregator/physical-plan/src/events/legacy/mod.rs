@@ -5,9 +5,9 @@
 //! merge:    events in order of time -> join -> join … -> where -> records | pattern | windows
 //! ```
 //!
-//! **Delay.** An outer join knows only at the end of its interval that a record has no partner. The
-//! record keeps its event time, so everything after that join goes by a watermark that is held back
-//! by the interval.
+//! **Delay.** An outer join finds a record unmatched only at the end of its interval. The record
+//! keeps its event time, so the operators after that join use a watermark that is delayed by the
+//! interval.
 
 pub mod columns;
 mod compile;
@@ -28,7 +28,7 @@ pub use input::TableChange;
 
 #[derive(Debug)]
 pub struct Flow {
-    /// `from`, then one for each join.
+    /// The input of `from`, followed by one input for each join.
     pub inputs: Vec<Input>,
     pub joins: Vec<JoinStage>,
     /// The parts of `where` that no input can evaluate alone.
@@ -36,11 +36,12 @@ pub struct Flow {
     pub sink: Sink,
     /// The windows of joins with `same window`.
     pub join_windows: Option<WindowAssigner>,
-    /// The delay after the last join.
+    /// The watermark delay after the last join.
     pub delay_ms: i64,
-    /// True if an input has `bad_values: null`. That then holds for all expressions after a join.
+    /// True if any input has `bad_values: null`, which then applies to all expressions after a
+    /// join.
     pub nulls_bad_values: bool,
-    /// The values that became NULL that way in merge, until a merger takes the count.
+    /// Counts the values that `bad_values: null` has made NULL in merge. A merger resets it.
     pub bad_values: Counter,
     /// The number of columns in a row.
     slots: usize,
@@ -59,15 +60,15 @@ pub struct JoinStage {
     pub within: Within,
     pub left_key: JoinKey,
     pub right_key: JoinKey,
-    /// True if the right key is the key of the records, and nothing else.
+    /// True if the right key consists only of the Kafka record key.
     pub is_by_record_key: bool,
-    /// The parts of `on` beside the keys.
+    /// The conjuncts of `on` other than the key equalities.
     pub residual: Conditions,
-    /// The delay of the left side.
+    /// The watermark delay of the left side.
     pub delay_ms: i64,
 }
 
-/// The use of the joined records.
+/// The operator that consumes the joined records.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a job has only one")]
 pub enum Sink {
@@ -77,14 +78,14 @@ pub enum Sink {
 }
 
 impl Flow {
-    /// Always false: a job without state has a tree.
+    /// Always false: a stateless job is compiled to a tree, not a flow.
     pub fn is_stateless(&self) -> bool {
         false
     }
 
-    /// True if combine knows the partition of a record's results. Otherwise the job has a single
-    /// internal partition, which writes to all partitions of the derived topic, unless
-    /// [`crate::plan::Plan::is_copartitioned`].
+    /// True if combine can determine the partition of a record's results. Otherwise the job has a
+    /// single internal partition, which writes to all partitions of the derived topic, unless
+    /// [`crate::plan::Plan::is_copartitioned`] is true.
     pub fn is_partitioned(&self) -> bool {
         self.joins.is_empty()
             && !matches!(&self.sink, Sink::Pattern(pattern) if pattern.has_own_key())
@@ -108,16 +109,16 @@ impl Flow {
         }
     }
 
-    /// How long after the watermark has passed a time the job may still write results of that time.
+    /// How far the timestamp of a new result may lag behind the watermark.
     pub fn result_delay_ms(&self) -> i64 {
         match self.join_windows.is_some() && self.aggregates() {
-            // Such a record counts in the window at whose end it is found to be alone.
+            // No delay: an unmatched record counts in the window at whose end it is emitted.
             true => 0,
             false => self.delay_ms,
         }
     }
 
-    /// How far a result can lie before or after the record that completes it.
+    /// How far a result's time can be before or after that of the record that completes it.
     pub fn reach_ms(&self) -> i64 {
         let within_ms = match &self.sink {
             Sink::Pattern(pattern) => pattern.within_ms.unwrap_or(0),
@@ -126,14 +127,14 @@ impl Flow {
         self.delay_ms.saturating_add(within_ms)
     }
 
-    /// How far apart the records of one result, and the result's own time, may be.
+    /// The maximum distance in time among the records of one result and the result itself.
     pub fn span_ms(&self) -> i64 {
         let of_joins = self.joins.iter().map(|join| match join.within {
             Within::Interval {
                 before_ms,
                 after_ms,
             } => before_ms.abs().max(after_ms.abs()),
-            // The records of such a result lie in its own window.
+            // An aggregate over a window join uses only records from its own window.
             Within::SameWindow if self.aggregates() => 0,
             Within::SameWindow => self
                 .join_windows
@@ -144,8 +145,8 @@ impl Flow {
         of_joins.fold(self.reach_ms() - self.delay_ms, i64::saturating_add)
     }
 
-    /// How far a record may be behind the watermark and still find all its partners. The joins keep
-    /// their records that much longer: half an interval, like Flink's. `None` without intervals.
+    /// How far a record may lag behind the watermark and still find all its matches: half a join
+    /// interval, as in Flink. Joins keep records that much longer. `None` without interval joins.
     pub fn grace_ms(&self) -> Option<i64> {
         let halves = self.joins.iter().filter_map(|join| match join.within {
             Within::Interval {
@@ -157,7 +158,8 @@ impl Flow {
         halves.min()
     }
 
-    /// If a record of this time can no longer be used at `late_at`: the span that is over.
+    /// If a record at `time` is late at watermark `late_at`, returns the closed span that it
+    /// missed.
     pub fn late_span(&self, time: i64, late_at: i64) -> Option<Window> {
         let span = |length_ms: i64| Window::new(time, time.saturating_add(length_ms + 1));
         let of_joins = match &self.join_windows {

@@ -4,7 +4,7 @@ use streamgauge_logical_plan::expression::Expression;
 
 use super::{Flow, ShuffleKey, Sink};
 
-/// Says where a field is among the events of a flow.
+/// The position of a field in a flow's events: an input and one of its columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     input: usize,
@@ -12,7 +12,7 @@ struct Place {
 }
 
 impl Flow {
-    /// Completes a flow that was just compiled.
+    /// Sets `shuffle_key`, as the last step of compiling a flow.
     pub(super) fn with_shuffle_key(mut self) -> Flow {
         self.shuffle_key = self.find_shuffle_key();
         self
@@ -47,8 +47,8 @@ impl Flow {
         ShuffleKey::new(members)
     }
 
-    /// For each input, a column that the joins make equal to this one. `None` unless each join has
-    /// such an equality, and no outer join can put NULL in the place of this column.
+    /// Returns, for each input, a column that the joins equate with `place`. `None` if a join has
+    /// no such equality, or if an outer join can pad `place` with NULL.
     fn equal_columns(&self, place: Place) -> Option<Vec<usize>> {
         let (own, later) = self.joins.split_at(place.input);
         if own.last().is_some_and(|join| join.kind.keeps_left())
@@ -62,7 +62,7 @@ impl Flow {
                 let mut sides = join.left_key.0.iter().zip(&join.right_key.0);
                 sides.find_map(|((left, is_text), (right, _))| {
                     let (left, right) = (self.place_of(left)?, self.place_of(right)?);
-                    // As texts, values of different types are equal.
+                    // Skip equalities that compare as text: they match values of different types.
                     match (is_text, equal.contains(&left), equal.contains(&right)) {
                         (false, true, false) => Some((at, right)),
                         (false, false, true) => Some((at, left)),
@@ -73,7 +73,7 @@ impl Flow {
             joins.remove(at);
             equal.push(next);
         }
-        // There are as many places as inputs, so no input has two.
+        // `equal` has as many entries as there are inputs, so if each has one, none has two.
         let column = |input| Some(equal.iter().find(|it| it.input == input)?.column);
         (0..self.inputs.len()).map(column).collect()
     }

@@ -1,7 +1,7 @@
-//! Looks for a pattern among the events of one key, which come in the order of their times.
+//! Matches a pattern against the events of one key, which arrive in event time order.
 //!
-//! Each event may begin a *run*, a partial match. A run offers each later event to the steps that
-//! may come next. The rules are those of Flink's automaton:
+//! Each event may start a *run*, a partial match. Each later event is tested against the steps that
+//! may come next in the run. The rules are those of Flink's automaton:
 //!
 //! - A `not` step holds from the first event of the step before. An event that fits it ends the
 //!   run, unless the same event completes the match.
@@ -9,8 +9,8 @@
 //!   optional step the run forks, and the branch that is complete first counts.
 //! - A match waits for the runs that began before it, because these have precedence.
 //!
-//! A run that could be a match, but could also grow or still meet a `not`, is decided when its time
-//! is up. In a strict pattern, the first event that does not fit ends its growth.
+//! A run that already matches, but could still grow or be ended by a `not` step, is decided when it
+//! times out. In a strict pattern, it stops growing at the first event that does not match.
 
 use std::collections::VecDeque;
 
@@ -27,47 +27,47 @@ use streamgauge_logical_plan::declaration::{AfterMatch, STEPS_MAX};
 use super::Pattern;
 use super::registers::{Event, Registers};
 
-/// An event may go into thousands of runs. Offering it is interrupted once they have grown by so
-/// many bytes, so that the job's limit can be checked.
+/// One event may extend thousands of runs. Processing pauses each time the runs have grown by this
+/// many bytes, so that the caller can check the job's state limit.
 const PORTION_BYTES: Knob<usize> = Knob {
     production: 1 << 20,
     test: 100,
 };
 
-/// See [`Matcher::number_from`]: the bits that count the events of one millisecond, and the
-/// distance from the year 0 to the epoch.
+/// For [`Matcher::number_from`]: the bits that number the events within one millisecond, and the
+/// milliseconds from the year 0 to the Unix epoch.
 const EVENT_BITS: u32 = 15;
 const YEAR_0_MS: i64 = 62_167_219_200_000;
 
-/// The runs of one key.
+/// The partial matches (runs) of one key.
 #[derive(Debug, Default)]
 pub struct Matcher {
-    /// In the order of their first events, and then of preference.
+    /// The partial matches, ordered by first event and then by preference.
     runs: VecDeque<Run>,
     /// The number of the latest event, counted from 1.
     events: u64,
     latest_ms: i64,
-    /// True from when runs are given up until there is ample room again.
+    /// Set when runs are dropped at the limit, and cleared once at most half the limit is in use.
     is_overfull: bool,
-    /// Set between two portions. A flush may come then, but no snapshot.
+    /// Set while an event is partly processed. A flush may happen then, but not a snapshot.
     interrupted: Option<Box<Interrupted>>,
 }
 
 #[derive(Debug)]
 struct Interrupted {
-    /// So many runs at the front have not been offered the event.
+    /// The number of runs at the front of the queue that have not processed the event yet.
     runs_left: usize,
     failure: Option<String>,
 }
 
 #[derive(Clone, Debug)]
 struct Run {
-    /// The number of its first event.
+    /// The number of the run's first event.
     first: u64,
-    /// The number of the first event with which a match after this one may begin.
+    /// The number of the first event at which the next match may start, if this run matches.
     resume: u64,
     step: usize,
-    /// How many events that step has taken.
+    /// The number of events that `step` has matched.
     count: u32,
     phase: Phase,
     registers: Registers,
@@ -76,24 +76,24 @@ struct Run {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Open,
-    /// The run takes no more events, but a `not` can still end it.
+    /// The run accepts no more events, but a `not` step can still end it.
     Closed,
     Matched,
 }
 
-/// A match.
+/// A completed match.
 #[derive(Debug)]
 pub struct Found {
-    /// The event time at which the match was certain.
+    /// The event time at which the match became certain.
     pub time: i64,
-    /// The number of its first event, with which no other match of the key begins.
+    /// The number of the match's first event, unique among the matches of a key.
     first: u64,
     pub registers: Registers,
 }
 
 impl Found {
-    /// Names the first event by its time and its place in that millisecond, after
-    /// [`Matcher::number_from`].
+    /// Identifies the first event by its time and its index within that millisecond. Requires
+    /// numbering by [`Matcher::number_from`].
     pub fn first_event(&self) -> String {
         let time = (self.first >> EVENT_BITS) as i64 - YEAR_0_MS;
         format!("{time}-{}", self.first % (1 << EVENT_BITS))
@@ -110,23 +110,23 @@ impl Found {
     }
 }
 
-/// An event while the runs are asked.
+/// An event that is being tested against the runs.
 struct Offer<'o> {
     pattern: &'o Pattern,
     event: Event<'o>,
     number: u64,
-    /// The event's own time, which may be before that of its position.
+    /// The event's original time, which may be earlier than the time in its position.
     time: i64,
-    /// For steps whose conditions are about the event alone: whether it fits.
+    /// Cached condition results, for steps whose condition reads only the event.
     known: [Option<bool>; STEPS_MAX],
     failure: Option<String>,
-    /// By how much the runs have grown in this portion, roughly.
+    /// The approximate growth of the runs during this call of `Matcher::add`.
     grown_bytes: usize,
 }
 
 impl Matcher {
-    /// Numbers the next events from their time on, so that no event of another time changes their
-    /// numbers. Events before the year 0 go on counting.
+    /// Derives the numbers of the next events from `time`, so that events at other times do not
+    /// affect them. Events before the year 0 continue the current numbering.
     #[inline]
     pub fn number_from(&mut self, time: i64) {
         let since_ms = time
@@ -135,8 +135,9 @@ impl Matcher {
         self.events = self.events.max(since_ms.unsigned_abs() << EVENT_BITS);
     }
 
-    /// Takes the next event. Returns false if it must be called again with the same event. An error
-    /// says why the event was not used everywhere.
+    /// Processes the next event, and appends completed matches to `found`. Returns false if it must
+    /// be called again with the same event. An error means that the event could not be applied to
+    /// every run.
     pub fn add(
         &mut self,
         pattern: &Pattern,
@@ -186,11 +187,11 @@ impl Matcher {
         offer.failure.map_or(bounded, Err).map(|()| true)
     }
 
-    /// Decides the runs that end before the next event, which has this time.
+    /// Starts a new event at `time`, after resolving the runs that time out before it.
     fn begin(&mut self, pattern: &Pattern, time: i64, found: &mut Vec<Found>) -> Interrupted {
         self.latest_ms = match self.runs.is_empty() {
             true => time,
-            // After the clock has released the events of a quiet stream, an earlier one may follow.
+            // Never move back: an earlier event may follow those an idle timeout has released.
             false => time.max(self.latest_ms),
         };
         self.advance(pattern, self.latest_ms - 1, found);
@@ -201,7 +202,7 @@ impl Matcher {
         }
     }
 
-    /// Decides the runs whose time is up once all events up to `time` have come.
+    /// Completes or drops the runs that have timed out, once all events up to `time` have arrived.
     pub fn advance(&mut self, pattern: &Pattern, time: i64, found: &mut Vec<Found>) {
         while let Some(end) = self.first_end(pattern).filter(|end| *end <= time)
             && let Some(run) = self.runs.front_mut()
@@ -214,13 +215,13 @@ impl Matcher {
         }
     }
 
-    /// The last time at which the oldest run can take an event.
+    /// The last event time at which the oldest run can accept an event.
     #[inline]
     pub fn first_end(&self, pattern: &Pattern) -> Option<i64> {
         Some(self.runs.front()?.registers.start_ms + pattern.within_ms? - 1)
     }
 
-    /// True if there will be a match even without a further event.
+    /// True if some run already has enough events to match.
     #[inline]
     pub fn expects_match(&self, pattern: &Pattern) -> bool {
         self.runs.iter().any(|run| run.suffices(pattern))
@@ -231,14 +232,14 @@ impl Matcher {
         self.runs.is_empty()
     }
 
-    /// Approximate memory. It does not go by the capacity, which a decoded matcher would not have.
+    /// Approximate memory use, based on length since capacity differs after decoding.
     #[inline]
     pub fn bytes(&self) -> usize {
         let registers = self.runs.iter().map(|run| run.registers.bytes());
         self.runs.len().next_power_of_two().max(4) * size_of::<Run>() + registers.sum::<usize>()
     }
 
-    /// A match makes the other runs with the same first event needless.
+    /// Drops the unfinished runs that have the same first event as a matched run.
     fn drop_other_branches(&mut self) {
         let matched = self.runs.iter().filter(|run| run.phase == Phase::Matched);
         let matched: SmallVec<u64, 4> = matched.map(|run| run.first).collect();
@@ -249,7 +250,7 @@ impl Matcher {
         }
     }
 
-    /// Takes out the matches that no earlier run can displace.
+    /// Moves to `found` the matches that no earlier run can displace.
     fn report(&mut self, time: i64, found: &mut Vec<Found>) {
         while let Some(run) = self.runs.pop_front_if(|run| run.phase == Phase::Matched) {
             let skipped = self.runs.partition_point(|other| other.first < run.resume);
@@ -265,7 +266,7 @@ impl Matcher {
         }
     }
 
-    /// Gives up the youngest runs if there are too many. Only the first time in a row is an error.
+    /// Drops the newest runs beyond `runs_max`. Returns an error only at the start of an overflow.
     fn bound(&mut self, runs_max: usize) -> Result<(), String> {
         if self.runs.len() <= runs_max {
             self.is_overfull &= self.runs.len() > runs_max / 2;
@@ -296,7 +297,7 @@ impl Matcher {
             }
             run.registers.encode(out);
         }
-        // Nothing may follow a matcher, since this part is optional.
+        // This trailer is optional, so a matcher must be the last item in its buffer.
         if let Some(Interrupted { runs_left, failure }) = self.interrupted.as_deref() {
             put_unsigned(out, *runs_left as u64);
             put_optional_bytes(out, failure.as_deref().map(str::as_bytes));
@@ -335,7 +336,7 @@ impl Matcher {
 }
 
 impl Run {
-    /// The steps from the present one on, each with its position and its events so far.
+    /// The current and later steps, each with its index and the number of events it has matched.
     fn ahead<'p>(
         &self,
         pattern: &'p Pattern,
@@ -344,13 +345,13 @@ impl Run {
         steps.map(|(at, step)| (at, step, if at == self.step { self.count } else { 0 }))
     }
 
-    /// True if every step has as many events as it needs.
+    /// True if every step has matched its minimum number of events.
     fn suffices(&self, pattern: &Pattern) -> bool {
         self.ahead(pattern)
             .all(|(_, step, count)| step.quantifier.is_none_or(|times| count >= times.min))
     }
 
-    /// True if no later event can change that the run is a match, or what it has.
+    /// True if the run is a match that no later event can extend or invalidate.
     fn is_complete(&self, pattern: &Pattern) -> bool {
         self.ahead(pattern).all(|(_, step, count)| {
             step.quantifier.is_some_and(|times| {
@@ -362,7 +363,7 @@ impl Run {
 }
 
 impl Offer<'_> {
-    /// Offers the event to a run, and appends what becomes of the run.
+    /// Applies the event to `run`, and appends the surviving run or its forks to `runs`.
     fn make(&mut self, mut run: Run, runs: &mut VecDeque<Run>) {
         let is_before = run.first < self.number && self.time < run.registers.last.event_time;
         if run.phase == Phase::Matched || is_before {
@@ -389,10 +390,10 @@ impl Offer<'_> {
         runs.push_back(run);
     }
 
-    /// The steps that take the event, the preferred one first.
+    /// The steps of `run` that accept the event, in order of preference.
     fn takers(&mut self, run: &Run) -> SmallVec<usize, 4> {
         let mut takers = SmallVec::new();
-        // Reluctant steps come after all later ones.
+        // Order reluctant steps after all later steps.
         let mut eager = 0;
         for (at, step, count) in run
             .ahead(self.pattern)
@@ -413,7 +414,7 @@ impl Offer<'_> {
         takers
     }
 
-    /// True if the event fits a `not` step that holds for the run.
+    /// True if the event matches a `not` step that is active for the run.
     fn is_forbidden(&mut self, run: &Run) -> bool {
         let ahead = run.ahead(self.pattern);
         let mut reached = ahead.take_while(|(_, step, count)| {
@@ -422,7 +423,7 @@ impl Offer<'_> {
         reached.any(|(at, step, _)| step.quantifier.is_none() && self.fits(run, at))
     }
 
-    /// True if the event meets the condition of a step, and the step can take it.
+    /// True if the event meets the condition of step `at`, and its registers can store the event.
     fn fits(&mut self, run: &Run, at: usize) -> bool {
         if let Some(known) = self.known[at] {
             return known;

@@ -1,4 +1,4 @@
-//! A compiled pattern, and the records of its matches. `matcher.rs` looks for them.
+//! A compiled pattern, and the output records of its matches. `matcher.rs` finds the matches.
 
 mod matcher;
 mod registers;
@@ -30,10 +30,10 @@ pub struct Pattern {
     after_match: AfterMatch<usize>,
     partial_matches_max: usize,
     value: Vec<(String, MatchExpression)>,
-    /// Empty if the columns of `by` are the key.
+    /// The columns of the result key. Empty if the columns of `by` are the key.
     key: Vec<(String, MatchExpression)>,
     nulls_bad_values: bool,
-    /// The values that became NULL that way in the columns of matches.
+    /// Counts the values in the columns of matches that `bad_values: null` has made NULL.
     pub bad_values: Counter,
 }
 
@@ -41,9 +41,9 @@ pub struct Pattern {
 struct Step {
     name: String,
     condition: MatchExpression,
-    /// True if the condition reads nothing but the event, so that all partial matches share it.
+    /// True if the condition reads only the current event, so all partial matches share its result.
     is_about_event: bool,
-    /// `None` for an event that must not come.
+    /// `None` for a `not` step, whose event must not occur.
     quantifier: Option<Quantifier>,
 }
 
@@ -52,7 +52,7 @@ impl Pattern {
         &self.registers
     }
 
-    /// The conditions and the columns, by name. Their fields are the registers.
+    /// The step conditions and output columns with their names. Their field slots index registers.
     pub fn expressions(&self) -> impl Iterator<Item = (&str, &Expression)> {
         let conditions = self.steps.iter().map(|it| (&it.name, &it.condition));
         let all = conditions.chain(self.value.iter().map(|(name, it)| (name, it)));
@@ -88,7 +88,7 @@ impl Pattern {
         let steps = steps
             .filter_map(|(at, step)| Step::compile(at, step, &mut registers, compiler))
             .collect();
-        // The key of a nested query is that of its last projection.
+        // A nested query takes its key from its last projection, not from the pattern.
         let job = compiler.declaration;
         let key = if job.tree.is_none() {
             compiler.key_columns()
@@ -175,7 +175,7 @@ impl Pattern {
         Ok(json.into_bytes())
     }
 
-    /// The record of a match among the events of a key.
+    /// Builds the output record of a match found among the events of `key`.
     pub fn write(&self, key: &[u8], found: &Found) -> Result<Written, String> {
         let key = match self.has_own_key() {
             true => self.object(&self.key, &found.registers)?,
@@ -202,7 +202,7 @@ impl Pattern {
                 .field_slot()
                 .and_then(|slot| registers.accumulator(slot))
             {
-                // Only this way writes lists.
+                // Write a bare aggregate from its accumulator: only this path can write lists.
                 Some(accumulator) => accumulator.write_json(out),
                 None => {
                     let mut row = registers.row(&self.registers, &member.registers);
@@ -248,7 +248,7 @@ impl Step {
     }
 }
 
-/// The field that makes a pattern impossible, and the reason.
+/// Validates a pattern. Returns the offending field and the reason if it is invalid.
 fn why_not(
     declared: &declaration::Pattern,
     compiler: &FlowCompiler<'_>,

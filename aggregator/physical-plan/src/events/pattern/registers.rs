@@ -1,4 +1,4 @@
-//! The memory of a partial match: only what expressions will ask of its events.
+//! The state of a partial match: only those values of its events that expressions read.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use streamgauge_common::value::Value;
 use streamgauge_formats::decode::{Field, Row};
 use streamgauge_logical_plan::expression::{Expression, Register, RegisterKind};
 
-/// An event, as registers take it.
+/// An event to add to the registers.
 #[derive(Clone, Copy)]
 pub struct Event<'e> {
     pub row: &'e Row<'e>,
@@ -28,13 +28,13 @@ pub struct Registers {
 
 #[derive(Clone, Debug)]
 enum Content {
-    /// The first or last values, as many as are needed.
+    /// The first or last values, as many as the register's offset requires.
     Values(VecDeque<Value<'static>>),
     Aggregate(Box<Accumulator>),
 }
 
 impl Registers {
-    /// For a match that is about to take its first event.
+    /// Creates empty registers for a match whose first event is at `first`.
     pub fn new(registers: &[Register], first: Position) -> Registers {
         let contents = registers.iter().map(|register| match register.kind {
             RegisterKind::Aggregate(function) => {
@@ -49,7 +49,7 @@ impl Registers {
         }
     }
 
-    /// Checks that all registers of a step can take an event.
+    /// Checks that the register arguments of `step` can be evaluated and fit the row size limit.
     pub fn check(registers: &[Register], step: usize, event: Event<'_>) -> Result<(), String> {
         let mut bytes = 0;
         for register in registers.iter().filter(|register| takes(register, step)) {
@@ -91,8 +91,7 @@ impl Registers {
         row
     }
 
-    /// Like [`Registers::row`], but as if the step had taken the event. SQL calls this running
-    /// semantics.
+    /// Like [`Registers::row`], but as if `step` had matched the event (SQL's running semantics).
     pub fn row_with<'r>(
         &'r self,
         registers: &'r [Register],
@@ -133,7 +132,7 @@ impl Registers {
         accumulators.any(Accumulator::has_overflowed)
     }
 
-    /// Approximate memory.
+    /// Approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         let of_value = |value: &Value<'_>| size_of::<Value>() + value.payload_bytes();
         let each = self.contents.iter().map(|content| match content {
@@ -221,7 +220,7 @@ impl Content {
     }
 }
 
-/// True if a register keeps something of the events of a step.
+/// True if the register stores values from the events that `step` matches.
 fn takes(register: &Register, step: usize) -> bool {
     let keeps = !matches!(
         register.kind,
@@ -230,7 +229,7 @@ fn takes(register: &Register, step: usize) -> bool {
     keeps && register.step.is_none_or(|own| own == step)
 }
 
-/// A field stays as it is, so that a condition may ask whether an object is there.
+/// Evaluates a `Current` register. A field is copied as is, so conditions can test for objects.
 fn current<'r>(register: &'r Register, event: Event<'r>) -> Result<Field<'r>, String> {
     match register.argument.as_ref().and_then(Expression::field_slot) {
         Some(slot) => Ok(event.row.field(slot).clone()),

@@ -8,11 +8,11 @@
 //! | change events in a lookup | a sequencer | the table by identity, and its versions by the key of the lookup |
 //! | Debezium's below windows | a sequencer | the table by identity, and then as any changelog |
 //!
-//! When a primary key changes, Debezium leaves the large values out of the new row. The task that
-//! had the old row sends them to the task of the new one, its *peer*. If the watermark makes the
-//! results final, that task must wait for them. A lookup must also know which changes follow a gap.
-//! Both need one order of all changes, which the first task of stage 0 gives them as their
-//! *sequencer* (`stream/operators/change_table/sequencer.rs`).
+//! When a primary key changes, Debezium omits large values from the new row. The task that held the
+//! old row sends them to the task of the new row, its *peer*. If the watermark finalises results,
+//! the peer must wait for those values. A lookup must also know which changes follow a gap. Both
+//! need a total order of all changes, which the *sequencer*, the first task of stage 0, provides
+//! (`stream/operators/change_table/sequencer.rs`).
 
 use std::ops::Range;
 
@@ -22,16 +22,16 @@ use super::Stages;
 use super::route::{AsNull, By, Route};
 use crate::tree::{Kind, Scan, Tree};
 
-/// The stage that keeps the change events of sharded lookups as tables.
+/// The stage that materialises the change events of sharded lookups as tables.
 pub(super) const LOOKUP_TABLES: usize = 1;
 
-/// The tasks among which a table of change events is sharded, as one of them sees them.
+/// The tasks across which a table of change events is sharded, including the current task.
 #[derive(Debug)]
 pub struct Peers {
     route: Route,
     first: i32,
     own: i32,
-    /// True if a sequencer tells the tasks which moves to await.
+    /// True if a sequencer notifies the tasks of the moved values that they must wait for.
     pub is_sequenced: bool,
 }
 
@@ -40,18 +40,19 @@ impl Peers {
         self.first..self.first + self.route.partitions
     }
 
-    /// The internal partition with the row of this identity.
+    /// The internal partition that holds the row with this identity.
     pub fn of(&self, identity: &[u8]) -> i32 {
         self.first + self.route.partition_of_key(identity)
     }
 
-    /// The same, unless that is the task's own.
+    /// The internal partition that holds the row, or `None` if it is the current task's.
     pub fn other(&self, identity: &[u8]) -> Option<i32> {
         Some(self.of(identity)).filter(|it| *it != self.own)
     }
 }
 
-/// Gives stage 0 the scans that it normalizes. Returns [`Stages::normalized`].
+/// Reroutes the scans that stage 0 must normalise, by record key. Returns their original routes,
+/// which become [`Stages::normalized`].
 pub(super) fn normalize(
     tree: &Tree,
     routes: &mut [Route],
@@ -70,9 +71,10 @@ pub(super) fn normalize(
     onward.collect()
 }
 
-/// Gives the sequencer the scans that need it. Returns [`Stages::sequenced`].
+/// Reroutes the scans that need a sequencer through it. Returns [`Stages::sequenced`].
 ///
-/// If one table awaits its moves, all do, because a task takes the items of its peers in one way.
+/// If one table waits for moved values, all do, because a task handles all items from its peers in
+/// the same way.
 pub(super) fn sequence(
     tree: &Tree,
     routes: &mut [Route],
@@ -101,7 +103,7 @@ pub(super) fn sequence(
 }
 
 impl Tree {
-    /// True if the values of a row whose primary key has changed must not arrive after a barrier.
+    /// True if the values moved by a primary key change must arrive before the next barrier.
     fn awaits_moved_values(&self, scan: &Scan) -> bool {
         let converges = |kind: &Kind| match kind {
             Kind::Aggregate(it) => it.windows.is_none(),
@@ -120,7 +122,7 @@ impl Stages {
         self.layout.is_rollup && self.layout.sources() > 1 && self.tree.has_root_sessions()
     }
 
-    /// The stage that keeps the table of a scan of change events.
+    /// The stage that holds the table built from a scan's change events.
     pub fn table_stage(&self, scan: usize) -> usize {
         match self.normalized[scan] {
             Some(_) => LOOKUP_TABLES,
@@ -135,8 +137,8 @@ impl Stages {
         tables.map(|(scan, _)| self.places[scan.parent.node].stage)
     }
 
-    /// The internal partitions that may send moved values to this one, and take them from it. They
-    /// include itself, unless there are none.
+    /// The internal partitions that may exchange moved values with `partition`. The range includes
+    /// `partition` itself, unless it is empty.
     pub fn peers(&self, partition: i32) -> Range<i32> {
         let mut scans = 0..self.scans.len();
         match scans.any(|scan| self.peers_of(scan, partition).is_some()) {
@@ -145,14 +147,15 @@ impl Stages {
         }
     }
 
-    /// `None` unless the partition has a share of a table in which values can move.
+    /// The peers for a scan's table. `None` unless `partition` holds a shard of that table, and
+    /// values can move between the shards.
     pub fn peers_of(&self, scan: usize, partition: i32) -> Option<Peers> {
         let has_share = self.tree.scans[scan].has_placeholders()
             && self.layout.stage_of(partition) == self.table_stage(scan);
         Some(self.tasks_of(scan, partition)).filter(|it| has_share && it.route.partitions > 1)
     }
 
-    /// The tasks of a scan's table, if the partition is its sequencer.
+    /// The tasks that hold a scan's table, if `partition` is the scan's sequencer.
     pub fn divided_by(&self, scan: usize, partition: i32) -> Option<Peers> {
         (self.sequenced[scan].is_some() && partition == 0).then(|| self.tasks_of(scan, partition))
     }

@@ -7,11 +7,11 @@ use streamgauge_logical_plan::logical::WINDOW_COLUMNS;
 
 use crate::tree::{Edge, Join, Kind, Loaded, Node, Output, TableOrigin, Tree};
 
-/// A value in the rows of an edge.
+/// How to get one value from the rows of an edge: as a column, or by computing it.
 #[derive(Clone, Debug)]
 pub enum Term {
     Column(usize),
-    /// The rows pass the projections of `way`, and the leaf is evaluated on the outcome.
+    /// The value of `leaf`, evaluated after the projection nodes in `way` have been applied.
     Computed {
         way: Vec<usize>,
         leaf: Leaf,
@@ -32,7 +32,7 @@ pub enum Part<'t> {
     Expression(&'t Expression),
 }
 
-/// The values by which a node keeps its state. For a projection, its outputs.
+/// The parts of the key of a node's state. For a projection, returns its outputs.
 pub(super) fn key_parts(node: &Node, side: usize) -> Vec<Part<'_>> {
     let outputs = match &node.kind {
         Kind::Calc(calc) => &calc.outputs,
@@ -81,8 +81,8 @@ impl<'t> Part<'t> {
 }
 
 impl Tree {
-    /// A part of a node's key in the rows of one of its sides. `None` if these cannot be sharded by
-    /// it.
+    /// Expresses a part of a node's key as a term over the input rows of one side. `None` if those
+    /// rows cannot be sharded by it.
     pub(super) fn term_of(&self, leaf: Leaf) -> Option<Term> {
         let term = self.term_as_taken(leaf)?;
         match &self.nodes[leaf.node].kind {
@@ -91,7 +91,7 @@ impl Tree {
         }
     }
 
-    /// The same in the rows as the node takes them: for a lookup's table, after its view.
+    /// Like `term_of`, but for a lookup's table the term applies after the table's view.
     pub(super) fn term_as_taken(&self, leaf: Leaf) -> Option<Term> {
         let node = &self.nodes[leaf.node];
         if matches!(&node.kind, Kind::Aggregate(it) if it.takes_partials) {
@@ -106,7 +106,7 @@ impl Tree {
         })
     }
 
-    /// A term over the rows that a node without a key emits, as a term over those that it takes.
+    /// Rewrites a term over a keyless node's output rows as a term over its input rows.
     pub(super) fn term_below(&self, at: usize, term: &Term) -> Option<Term> {
         let node = &self.nodes[at];
         match (&node.kind, term) {
@@ -132,7 +132,7 @@ impl Tree {
         }
     }
 
-    /// The part of a node's key whose value a term over its emitted rows has.
+    /// The index of the part of a node's key that equals a term over the node's output rows.
     pub(super) fn part_of(&self, at: usize, term: &Term) -> Option<usize> {
         let (node, Term::Column(column)) = (&self.nodes[at], term) else {
             return None;
@@ -143,7 +143,7 @@ impl Tree {
                 return part.filter(|part| *part < it.aggregation.group_by.len());
             }
             (Kind::Match(_), _) => return None,
-            // An outer join puts NULL in place of the key of a missing row.
+            // No part matches, since an outer join replaces the key of a missing row with NULL.
             (Kind::Join(join), None) if join.kind.keeps_right() => return None,
             (Kind::Join(join), Some(right)) if !join.kind.keeps_left() => (1, right),
             _ => (0, *column),
@@ -162,8 +162,9 @@ impl Tree {
     }
 }
 
-/// The right side's term as a join takes those rows. All versions of a key must have one value
-/// there, unless they are records, of which each partition hears.
+/// Maps a term on a join's right side to the table's rows before their view. `None` unless all
+/// versions of a key have the same value for it. Versions that are records are exempt, because
+/// every partition is notified of each record.
 fn term_in_table(join: &Join, term: Term) -> Option<Term> {
     let Some(lookup) = &join.lookup else {
         return Some(term);

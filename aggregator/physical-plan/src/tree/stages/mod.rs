@@ -5,8 +5,8 @@
 //! ```
 //!
 //! Combine feeds only stage 0. If a scan's operator is in a later stage, each partition of stage 0
-//! forwards what it gets to the partition with the same number there. An operator without a key
-//! runs in the first partition of its stage.
+//! forwards the scan's events to the partition with the same index in that stage. An operator
+//! without a key runs in the first partition of its stage.
 //!
 //! `planner.rs` chooses the keys and the cuts, `results.rs` those at the root, and `route.rs` finds
 //! the partition of a row. `changelogs.rs` has rollups and change events, `views.rs` the lookups in
@@ -44,19 +44,19 @@ pub use route::{Route, column_at, hash_bytes};
 pub struct Stages {
     pub layout: Layout,
     pub tree: Arc<Tree>,
-    /// The place of each node among the stages.
+    /// The stage and the sharding of each node.
     pub places: Vec<Place>,
     /// The route of each scan's events.
     scans: Vec<Route>,
-    /// Set for each scan whose events become rows or versions before the stage of its node: the
-    /// route of these to that node.
+    /// For each scan whose events become rows or versions in a stage before that of its node: the
+    /// route from there to the node.
     pub normalized: Vec<Option<Route>>,
     /// Set for each scan of change events that has a sequencer: the route to its table.
     pub sequenced: Vec<Option<Route>>,
     pub exchanges: Vec<Exchange>,
     /// See [`crate::plan::Plan::writes_own_partition`].
     pub writes_own_partition: bool,
-    /// Set if the last stage only gathers the results of each key for their writer.
+    /// Set if the last stage only collects each key's results in the task that writes them.
     pub gather: Option<Gather>,
     pub orders: Orders,
 }
@@ -65,19 +65,20 @@ pub struct Stages {
 #[derive(Clone, Debug, Default)]
 pub struct Place {
     pub stage: usize,
-    /// Set if it runs in one partition, with the reason.
+    /// Set if the node runs in a single partition; holds the reason.
     pub alone: Option<&'static str>,
-    /// The names of the parts of its key by which it is sharded.
+    /// The names of the key parts by which the node is sharded.
     pub key: Vec<String>,
     /// True for a lookup whose partitions each have the whole table.
     pub is_replicated: bool,
     /// For an aggregation: the route of partials, by their groups.
     pub of_groups: Option<Route>,
-    /// Set for a lookup whose tasks each get all rows of its view: the task that keeps a version.
+    /// Set if every task of a lookup receives all rows of its view: the route to the one task that
+    /// stores a version's columns.
     pub of_versions: Option<Route>,
 }
 
-/// The rows of a node on their way to a later stage.
+/// A shuffle of a node's output rows to a later stage.
 #[derive(Debug)]
 pub struct Exchange {
     pub from: usize,
@@ -85,32 +86,32 @@ pub struct Exchange {
     pub route: Route,
 }
 
-/// The work that a sender does for the node behind an exchange.
+/// The work that a sender does before an exchange, on behalf of the receiving node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Local {
     None,
     Partials,
-    /// A rank with state, which sends the changes of its first rows.
+    /// The sender runs a local rank with state, and sends the changes to its top rows.
     Rank,
-    /// Leaves out the rows that enough others of the same report beat. With a TTL, the latest of
-    /// them is sent too, because any row extends the life of the rank's partition.
+    /// The sender drops rows that enough other rows of the same report outrank. With a TTL, it
+    /// still sends the latest of them, because any row extends the life of the rank's partition.
     Contenders,
 }
 
 /// How the last stage restores the order of the results.
 #[derive(Clone, Copy, Debug)]
 pub struct Gather {
-    /// True if one partition would write them in the order of their source records. Otherwise that
-    /// is the order of their times.
+    /// True to order the results by source offset, as a single partition would write them.
+    /// Otherwise they are ordered by time.
     pub is_by_offset: bool,
     /// True if a key's new row may arrive before the retraction of its old one.
     pub reorders_upserts: bool,
-    /// True if the results are divided by their key, and not by their derived partition.
+    /// True if the results are sharded by their key instead of their derived partition.
     pub is_by_key: bool,
 }
 
 impl Stages {
-    /// `wanted` has all settings of the layout but its stages.
+    /// Plans the stages of a tree. `wanted` supplies every layout setting except the stages.
     pub fn plan(tree: &Arc<Tree>, wanted: &Layout) -> Stages {
         let (parallelism, targets) = (wanted.parallelism, wanted.targets);
         let mut planner = Planner::new(tree, parallelism, targets);
@@ -169,8 +170,8 @@ impl Stages {
         }
     }
 
-    /// True if a stage passes only the barriers that all its senders have sent, so that each of its
-    /// reports has exactly the rows that it would have in one partition.
+    /// True if a stage aligns barriers: it passes one only after all its senders have sent it, so
+    /// that each report has exactly the rows that it would have in a single partition.
     pub fn aligns(&self, stage: usize) -> bool {
         let mut reordered = self.orders.reordered();
         stage > 0
@@ -196,7 +197,7 @@ impl Stages {
         self.layout.range(self.places[node].stage)
     }
 
-    /// True if one stage sends to another.
+    /// True if stage `sender` sends data to stage `receiver`.
     pub fn feeds(&self, sender: usize, receiver: usize) -> bool {
         let stage = |node: usize| self.places[node].stage;
         let of_scans = self.tree.scans.iter().map(|it| (0, stage(it.parent.node)));
@@ -216,7 +217,7 @@ impl Stages {
         sender < receiver && all.any(|stages| stages == (sender, receiver))
     }
 
-    /// True if nothing but partials of the running total passes between the stages.
+    /// True if the stages exchange only partials of the running total.
     pub fn exchanges_only_totals(&self) -> bool {
         let (tree, root) = (&*self.tree, self.tree.nodes.len().saturating_sub(1));
         let is_folded = |it: &Exchange| it.to.node == root && self.local(root) == Local::Partials;
@@ -226,8 +227,8 @@ impl Stages {
             && forwarded.all(|scan| scan.parent.node == root && scan.partials.is_some())
     }
 
-    /// True if a stage has a lookup that must take the versions of a whole round before its rows,
-    /// or a table or a view that makes such versions.
+    /// True if a stage has a lookup that must apply all table versions of a round before that
+    /// round's stream rows, or has a table or a view that produces such versions.
     pub fn awaits_versions(&self, stage: usize) -> bool {
         let nodes = self.tree.nodes.iter().zip(&self.places);
         let mut own = nodes.filter(|it| it.1.stage == stage).map(|it| it.0);
@@ -237,7 +238,7 @@ impl Stages {
         }) || stage == LOOKUP_TABLES && self.sequenced_lookups().next().is_some()
     }
 
-    /// The stage of the windows at the root, if a last stage without nodes gathers their results.
+    /// The stage of the root's windows, if an extra last stage without nodes gathers their results.
     pub fn gathered_windows(&self) -> Option<usize> {
         self.gather.and(self.tree.root_aggregate())?;
         Some(self.places.last()?.stage)
@@ -248,7 +249,7 @@ impl Stages {
         self.gather.is_some() && self.places[node].stage + 1 == self.layout.stages.len()
     }
 
-    /// The work that senders do for a node in front of its exchange.
+    /// The work that senders do for a node before the exchange that feeds it.
     pub fn local(&self, node: usize) -> Local {
         match &self.tree.nodes[node].kind {
             _ if self.orders.reorder(node).is_some() => Local::None,
@@ -258,7 +259,7 @@ impl Stages {
                     false => Local::Partials,
                 }
             }
-            // Where the partitions of a rank are many and small, its work would only be doubled.
+            // Skip the local rank where partitions are many and small: it would double the work.
             Kind::Rank(it) if it.is_by_arrival || it.emits_each_change => Local::None,
             Kind::Rank(it) if it.firing != Firing::Continuous => Local::Rank,
             Kind::Rank(it) if !it.partition_by.is_empty() => Local::None,
@@ -269,7 +270,7 @@ impl Stages {
     }
 }
 
-/// Gives each node the first stage that follows those of its senders. Returns the number of stages.
+/// Assigns each node to the first stage after those of its senders. Returns the stage count.
 fn place_in_stages(
     tree: &Tree,
     places: &mut [Place],
@@ -280,7 +281,8 @@ fn place_in_stages(
     let is_sharded = scans.iter().any(|route| route.partitions > 1)
         || !tree.has_one_topic && !exchanges.is_empty();
     for (at, node) in tree.nodes.iter().enumerate() {
-        // A total gets its row once any partition has had input, and only barriers tell it that.
+        // Keep a sharded total out of stage 0. It emits its row once any partition has had input,
+        // which only barriers signal.
         let is_total = matches!(&node.kind, Kind::Aggregate(it)
             if it.firing == Firing::Continuous && it.aggregation.group_by.is_empty());
         places[at].stage = places[at].stage.max(usize::from(is_total && is_sharded));

@@ -1,8 +1,8 @@
-//! Decides where rows are put into an order that does not depend on the number of partitions.
+//! Decides where rows are sorted, so that their order does not depend on the partition count.
 //!
-//! An exchange keeps only the order of each sender. That is enough for an operator that orders its
-//! rows by their positions, if those with equal positions come from one sender. Any other operator
-//! that needs an order, and shares no key with those below it, gets a [`Reorder`] in front.
+//! An exchange preserves order only per sender. That suffices for an operator that sorts its rows
+//! by position, if rows with equal positions come from one sender. Any other order-sensitive
+//! operator that shares no key with those below it gets a [`Reorder`] on its input.
 //!
 //! These decisions depend on the tree alone. They thus also hold for a job with one partition.
 
@@ -21,25 +21,25 @@ pub struct Orders {
     pub keeps_results: bool,
 }
 
-/// The order in which a node takes the rows of a report.
+/// The order in which a node processes the rows of a report.
 #[derive(Clone, Debug)]
 pub struct Reorder {
-    /// For each input: true if its rows go by their offsets. All others go by their positions.
+    /// For each input: true if its rows are sorted by offset, false if by position.
     pub is_by_offset: Vec<bool>,
     /// `None` if the left rows of a lookup keep their order.
     pub sorting: Option<Sorting>,
-    /// Set for a lookup that takes the changes of its view key by key: the column of that key.
+    /// Set for a lookup that applies its view's changes key by key: the column with that key.
     pub view_key: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sorting {
-    /// Rows with equal positions have one sender, and keep its order.
+    /// By position. Rows with equal positions come from one sender, and keep its order.
     Positions,
-    /// Rows with equal positions go by their columns. An insert and its retraction cancel out.
+    /// By position, then by column values. An insert and its retraction cancel out.
     Columns,
-    /// By the times of the changes, with the retractions of a time first. A row that is retracted
-    /// at a later time is kept, because it may make a version.
+    /// By the time of each change, retractions first. A row that is retracted at a later time is
+    /// kept, because it may create a version.
     Changes,
 }
 
@@ -76,7 +76,8 @@ impl Orders {
 }
 
 impl Planner<'_> {
-    /// Reorders the rows of a node, or of the sorts in front of it, if that shards more operators.
+    /// Adds a [`Reorder`] to a node, or to the sorts that feed it, if more operators can then be
+    /// sharded.
     fn place_reorders(&mut self, at: usize) {
         let (tree, mut least) = (self.tree, self.count_unsharded(at));
         let is_sort_below = |sort: &usize| {
@@ -99,7 +100,7 @@ impl Planner<'_> {
         }
     }
 
-    /// The edge on which the rows of a node reach the next one with state.
+    /// The input edge of the next stateful node that a node's rows reach.
     pub(super) fn consumer_of(&self, at: usize) -> Option<Edge> {
         let mut way = self.tree.edges_from(self.tree.nodes[at].parent);
         way.find(|it| !self.is_stateless(it.node))
@@ -116,7 +117,7 @@ impl Planner<'_> {
             let way = tree.edges_from(Some(scan.parent));
             way.take_while(|it| it.node < at).all(keeps_offsets)
         });
-        // An aggregate makes one version for each report, whatever the order of its rows.
+        // Exclude aggregates, which emit one version per report whatever the row order.
         let follows_changes = self.makes_versions(at)
             && matches!(
                 tree.nodes[at].kind,
@@ -136,7 +137,7 @@ impl Planner<'_> {
         }
     }
 
-    /// The number of operators with a key that would run in one partition together with a node.
+    /// The number of keyed operators that would share one partition with node `at`; 0 if it shards.
     fn count_unsharded(&mut self, at: usize) -> usize {
         self.plan_freely(at);
         let count = match self.is_alone(at) {
@@ -147,7 +148,7 @@ impl Planner<'_> {
         count
     }
 
-    /// The number of operators with a key in the sharding of a planned node.
+    /// The number of keyed operators in the same sharding as the planned node `at`.
     pub(super) fn count_keyed_with(&self, at: usize) -> usize {
         let members = || self.draft.members.iter();
         let own = members().find(|it| it.0 == at).map(|it| it.1);
@@ -158,7 +159,7 @@ impl Planner<'_> {
         keyed.count()
     }
 
-    /// The order that a node with state needs of each input, if its consumer needs `order`.
+    /// The order that a stateful node requires of each input, if its consumer requires `order`.
     pub(super) fn needs(&self, at: usize, order: Order) -> [Order; 2] {
         let (tree, reorder) = (self.tree, self.orders.reorder(at));
         let first = match reorder.and_then(|it| it.sorting) {
@@ -167,7 +168,7 @@ impl Planner<'_> {
             None => tree.order_of_input(at, order),
         };
         match &tree.nodes[at].kind {
-            // The one task of a lookup without a key gets all changes of a row from one sender.
+            // A keyless lookup has one task, which gets all changes of a row from one sender.
             Kind::Join(join) if join.lookup.is_some() && join.keys[0].0.is_empty() => {
                 [first, Order::Any]
             }
@@ -181,7 +182,7 @@ impl Planner<'_> {
 }
 
 impl Tree {
-    /// See [`Orders::keeps_results`], which also holds for a job without a layout.
+    /// Computes [`Orders::keeps_results`], which also applies to a job without a layout.
     pub fn keeps_results(&self) -> bool {
         !self.has_legacy_planner && self.updates_declared_key() && Orders::of(self).keeps_results
     }
@@ -197,8 +198,8 @@ impl Tree {
         })
     }
 
-    /// The order that a node without a [`Reorder`] needs of its rows, if its consumer needs
-    /// `order`. For a lookup, these are the left rows.
+    /// The input order that a node without a [`Reorder`] requires, if its consumer requires
+    /// `order`. For a lookup, this applies to the left input.
     fn order_of_input(&self, at: usize, order: Order) -> Order {
         let by_position = match self.has_ties_of_one_key(Edge { node: at, side: 0 }) {
             true => Order::Any,
@@ -212,7 +213,7 @@ impl Tree {
             Kind::FirstSeen(_) | Kind::Over(_) => Order::Exact,
             Kind::Rank(rank) if rank.is_by_arrival => Order::Exact,
             Kind::Join(join) if join.bound.is_temporal() => order,
-            // This join sorts its rows by their positions first.
+            // An interleaved join sorts its rows by position first, so any order will do.
             Kind::Join(join) if join.is_interleaved && self.joins_records(at) => Order::Any,
             Kind::Join(_) if self.joins_records(at) && self.has_ordered_consumer(at) => {
                 Order::Exact
@@ -238,8 +239,8 @@ impl Tree {
             })
     }
 
-    /// True if rows of an edge that have equal positions come from one key of their operators, so
-    /// that a stable sort by position restores their order.
+    /// True if rows of an edge with equal positions always come from the same operator key, so that
+    /// a stable sort by position restores their order.
     pub(super) fn has_ties_of_one_key(&self, edge: Edge) -> bool {
         self.nodes_at(edge).all(|node| {
             let input = Edge { node, side: 0 };
@@ -257,8 +258,8 @@ impl Tree {
         })
     }
 
-    /// True if the rows of both sides of a join have unique positions. A pair has the position of
-    /// one of its rows, so pairs with equal positions have one key.
+    /// True if the rows on both sides of a join have unique positions. A joined pair takes the
+    /// position of one of its rows, so pairs with equal positions have the same key.
     fn joins_records(&self, join: usize) -> bool {
         let is_queue = |at: &usize| matches!(self.nodes[*at].kind, Kind::Interleave);
         let mut left = self.nodes_at(Edge {
@@ -292,20 +293,20 @@ pub(crate) fn depends_on_order(function: &AggregateFunction) -> bool {
     matches!(function, AggregateFunction::ApproxTopK { .. })
 }
 
-/// True if the results depend on the order of all rows of a group. A row behind the watermark is
-/// late for sessions, unless an earlier row has opened its session.
+/// True if the results depend on the arrival order of a group's rows. That includes sessions: a row
+/// behind the watermark is late unless an earlier row has opened its session.
 fn goes_by_arrival(aggregate: &Aggregate) -> bool {
     (aggregate.windows.as_ref()).is_some_and(|it| it.is_session())
         || has_order_of_rows(aggregate, depends_on_order)
 }
 
-/// True if a function orders its values by their positions, and equal ones as they arrive.
+/// True if an aggregate function orders its values by position, with ties in arrival order.
 fn goes_by_position(aggregate: &Aggregate) -> bool {
     has_order_of_rows(aggregate, |function| function.needs_position())
 }
 
-/// True if it has such a function. A total over retractions does not count, because it keeps its
-/// values sorted.
+/// True if any of the aggregate's functions satisfies `is_such`. Always false for a total that
+/// takes retractions, because it keeps its values sorted.
 fn has_order_of_rows(aggregate: &Aggregate, is_such: impl Fn(&AggregateFunction) -> bool) -> bool {
     !(aggregate.takes_retractions && aggregate.windows.is_none())
         && aggregate.aggregation.functions.iter().any(is_such)

@@ -1,11 +1,11 @@
 //! Chooses the keys by which operators are sharded, from the root down.
 //!
-//! An operator begins a *sharding* with all parts of its key. The operators below it share that
-//! sharding as long as some part is in their keys too, and the other parts are dropped. Where none
-//! is left, the rows cross an exchange.
+//! An operator starts a *sharding* with all parts of its key. The operators below it share that
+//! sharding while their keys contain at least one of its parts, and the other parts are dropped.
+//! Where no part remains, the rows cross an exchange.
 //!
-//! An exchange keeps only the order of each sender. So there is none below an operator that depends
-//! on the order of its rows, unless that order is restored; see `orders.rs`.
+//! An exchange preserves order only per sender. So no exchange is placed below an operator that
+//! depends on row order, unless that order is restored; see `orders.rs`.
 
 use super::keys::{Leaf, Term, key_parts};
 use super::orders::Orders;
@@ -17,20 +17,21 @@ pub(super) struct Planner<'t> {
     pub tree: &'t Tree,
     pub parallelism: i32,
     pub targets: i32,
-    /// See `replicas.rs`.
+    /// True if lookup tables may be replicated to every partition; see `replicas.rs`.
     pub replicates_tables: bool,
     pub orders: Orders,
     pub draft: Draft,
 }
 
-/// The choices so far. A copy is restored when an attempt fails.
+/// The planner's decisions so far. A saved copy is restored when an attempt fails.
 #[derive(Clone, Default)]
 pub struct Draft {
     shardings: Vec<Sharding>,
-    /// The nodes with state: each with its sharding, and the part of its key for each part of that.
+    /// For each stateful node: its index, its sharding, and which part of its key corresponds to
+    /// each part of that sharding.
     pub members: Vec<(usize, usize, Vec<Option<usize>>)>,
     pub scans: Vec<(usize, Key)>,
-    /// The scans of tables that each partition of their sharding gets whole.
+    /// The table scans that are replicated in full to every partition of their sharding.
     pub replicas: Vec<usize>,
     /// See [`Place::of_versions`].
     pub views: Vec<(usize, Key)>,
@@ -43,13 +44,13 @@ pub struct Draft {
 #[derive(Clone)]
 struct Sharding {
     method: Method,
-    /// For each part: false once it is dropped.
+    /// For each key part: false once it has been dropped.
     kept: Vec<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Method {
-    /// One partition, for this reason.
+    /// A single partition, with the reason why.
     Alone(&'static str),
     Hash,
     /// See [`By::SourcePartition`].
@@ -71,7 +72,7 @@ pub struct Key {
     pub terms: Vec<Option<Term>>,
 }
 
-/// Whether the rows of an edge may come through an exchange.
+/// The row order required on an edge. Only `Any` allows the rows to cross an exchange.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
     Any,
@@ -90,7 +91,7 @@ impl<'t> Planner<'t> {
         }
     }
 
-    /// Undoes the choices of `plan` if that fails.
+    /// Runs `plan` and returns whether it succeeded. On failure, its decisions are rolled back.
     pub fn attempt(&mut self, plan: impl FnOnce(&mut Self) -> Option<()>) -> bool {
         let saved = self.draft.clone();
         let has_worked = plan(self).is_some();
@@ -106,7 +107,7 @@ impl<'t> Planner<'t> {
         Key { sharding, terms }
     }
 
-    /// Plans a node whose consumer takes its rows from any partition.
+    /// Plans a node whose consumer places no constraint on how its rows are partitioned.
     pub fn plan_freely(&mut self, at: usize) {
         let (tree, edge) = (self.tree, Edge { node: at, side: 0 });
         let node = &tree.nodes[at];
@@ -126,7 +127,7 @@ impl<'t> Planner<'t> {
         self.keep_alone(at, reason, Order::Any);
     }
 
-    /// Begins a sharding by the key of a node. Returns false if its inputs do not allow that.
+    /// Starts a sharding by a node's key. Returns false if the node's inputs do not allow it.
     pub fn shard(&mut self, at: usize, method: Method) -> bool {
         let parts = Vec::from_iter((0..key_parts(&self.tree.nodes[at], 0).len()).map(Some));
         self.attempt(|planner| {
@@ -135,15 +136,15 @@ impl<'t> Planner<'t> {
         })
     }
 
-    /// Plans a node in one partition.
+    /// Plans a node to run in a single partition.
     pub fn keep_alone(&mut self, at: usize, reason: &'static str, order: Order) {
         let key = self.begin(Method::Alone(reason), Vec::new());
         let planned = self.plan_member(at, key.sharding, Vec::new(), order);
         debug_assert!(planned.is_some(), "one partition can run any tree");
     }
 
-    /// Adds a node with state to a sharding, and plans its inputs. `order` is what its consumer
-    /// needs, and `parts` has the part of the node's key for each part of the sharding.
+    /// Adds a stateful node to a sharding, and plans its inputs. `order` is what its consumer
+    /// requires. `parts` maps each part of the sharding to a part of the node's key.
     pub fn plan_member(
         &mut self,
         at: usize,
@@ -172,7 +173,8 @@ impl<'t> Planner<'t> {
     /// The terms for these parts of a node's key, on each side.
     fn sides(&self, node: usize, parts: &[usize]) -> [Vec<Option<Term>>; 2] {
         let count = key_parts(&self.tree.nodes[node], 0).len();
-        // The rows of one key of such a view may have any values, and must meet in each task.
+        // A view that is applied key by key gets no terms: the rows of one view key may have any
+        // values, and must meet in each task.
         let is_by_view_key = (self.orders.reorder(node)).is_some_and(|it| it.view_key.is_some());
         [0, 1].map(|side| {
             let count = if side == 1 && is_by_view_key {
@@ -186,7 +188,7 @@ impl<'t> Planner<'t> {
         })
     }
 
-    /// Drops the parts that have no term. Fails if the sharding needs them.
+    /// Drops the sharding's parts for which `key` has no term. `None` if it cannot do without them.
     pub fn narrow(&mut self, key: &Key) -> Option<()> {
         let Sharding { method, kept } = &mut self.draft.shardings[key.sharding];
         (kept.iter_mut().zip(&key.terms)).for_each(|(kept, term)| *kept &= term.is_some());
@@ -196,7 +198,7 @@ impl<'t> Planner<'t> {
         }
     }
 
-    /// Plans the inputs of a node with state. Those that cannot share its key get an exchange.
+    /// Plans the inputs of a stateful node. An input that cannot share `key` gets an exchange.
     pub fn feed(&mut self, edge: Edge, key: &Key, order: Order) -> Option<()> {
         if self.may_spread(edge, order) {
             return self.spread(edge, key);
@@ -222,7 +224,7 @@ impl<'t> Planner<'t> {
         self.draft.cuts.push((node, key));
     }
 
-    /// Shards all inputs of an edge by a key, without an exchange up to their first state.
+    /// Shards all inputs of an edge by `key`, with no exchange down to their first stateful node.
     pub fn share_all(&mut self, edge: Edge, key: &Key, order: Order) -> Option<()> {
         let tree = self.tree;
         self.narrow(key)?;
@@ -230,7 +232,7 @@ impl<'t> Planner<'t> {
         (tree.nodes_at(edge)).try_for_each(|node| self.share(node, key, order))
     }
 
-    /// Shards a node by a key over the rows that it emits.
+    /// Shards a node by a key that is expressed over its output rows.
     fn share(&mut self, at: usize, key: &Key, order: Order) -> Option<()> {
         let (tree, edge) = (self.tree, Edge { node: at, side: 0 });
         let (node, terms) = (&tree.nodes[at], key.terms.iter().map(Option::as_ref));
@@ -263,7 +265,7 @@ impl<'t> Planner<'t> {
         self.draft.shardings[key.sharding].method
     }
 
-    /// The node `Latest` above an aggregation counts as a part of that.
+    /// True if a node keeps no state. A `Latest` above an aggregation counts as part of it.
     pub fn is_stateless(&self, at: usize) -> bool {
         match self.tree.nodes[at].kind {
             Kind::Latest { .. } => self.tree.scans.iter().all(|it| it.parent.node != at),
@@ -283,7 +285,7 @@ impl<'t> Planner<'t> {
         }
     }
 
-    /// The places of the nodes, still without stages, the routes of the scans, and the exchanges.
+    /// Returns the nodes' places (without stage numbers), the scans' routes, and the exchanges.
     pub fn finish(&self) -> (Vec<Place>, Vec<Route>, Vec<Exchange>) {
         let (tree, draft) = (self.tree, &self.draft);
         let mut places = vec![Place::default(); tree.nodes.len()];

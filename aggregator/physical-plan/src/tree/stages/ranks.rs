@@ -1,6 +1,6 @@
-//! Shards the input of a top-N without a key that takes its rows straight from insert-only scans.
+//! Shards the input of a keyless top-N that reads directly from insert-only scans.
 //!
-//! No operator below it has a key either, so the records are divided by their offsets. Each task of
+//! No operator below the top-N has a key either, so records are distributed by offset. Each task of
 //! stage 0 then sends only its [contenders](super::Local::Contenders). The rank breaks ties by
 //! position, so its rows do not depend on the order in which the contenders arrive.
 
@@ -11,7 +11,7 @@ use super::planner::{Key, Method, Order, Planner};
 use crate::tree::{Edge, Kind, Tree};
 
 impl Planner<'_> {
-    /// True for the input of such a rank, of which the rank needs `order`.
+    /// True if `edge` feeds a keyless top-N that requires `order`, and can be sharded by offset.
     pub fn may_spread(&self, edge: Edge, order: Order) -> bool {
         let (tree, node) = (self.tree, &self.tree.nodes[edge.node]);
         let is_top_n = matches!(&node.kind, Kind::Rank(it)
@@ -24,7 +24,7 @@ impl Planner<'_> {
             && tree.has_only_records(edge)
     }
 
-    /// Divides the records below an edge by their offsets. `key` is that of the rank.
+    /// Shards the records below an edge by offset. `key` is the rank's key.
     pub fn spread(&mut self, edge: Edge, key: &Key) -> Option<()> {
         let (tree, by_offset) = (self.tree, self.begin(Method::Offset, Vec::new()));
         (self.draft.onward).extend(tree.scans_at(edge).map(|scan| (scan, key.clone())));
@@ -34,7 +34,7 @@ impl Planner<'_> {
 }
 
 impl Tree {
-    /// True if the rows of an edge come from insert-only scans, and pass no state on their way.
+    /// True if the rows of an edge come from insert-only scans through stateless nodes only.
     fn has_only_records(&self, edge: Edge) -> bool {
         let mut scans = self.scans_at(edge).map(|at| &self.scans[at]);
         scans.all(|scan| !scan.is_changelog() && !scan.waits)
@@ -47,7 +47,7 @@ impl Tree {
 }
 
 impl Stages {
-    /// True if the records of a scan are divided by their offsets.
+    /// True if a scan's records are sharded by offset.
     pub fn is_spread(&self, scan: usize) -> bool {
         self.scans[scan].is_by_offset()
     }

@@ -1,8 +1,8 @@
-//! Replicated tables: where each partition has all rows of a table, the stream is not shuffled by
-//! the key of its lookup. It goes straight to the partitions of the operator that follows.
+//! Replicated lookup tables. If every partition has the whole table, the stream need not be
+//! shuffled by the lookup key, and goes directly to the partitions of the next operator.
 //!
-//! A table is replicated only where that saves an exchange, and not in front of an aggregate, to
-//! which few rows cross. A job that declares its parallelism divides all its tables.
+//! A table is replicated only where that saves an exchange, and not in front of an aggregate, whose
+//! exchange carries few rows. A job that declares its parallelism shards all its tables.
 
 use super::keys::Term;
 use super::planner::{Key, Method, Order, Planner};
@@ -20,7 +20,7 @@ impl Planner<'_> {
             && !tree.feeds_panes(at)
     }
 
-    /// Plans such a lookup for a consumer that takes its rows from any partition.
+    /// Plans a replicable lookup whose consumer places no constraint on the partitioning.
     pub fn plan_lookup(&mut self, at: usize) {
         if !self.attempt_in_one_stage(|planner| planner.shard(at, Method::Hash).then_some(())) {
             let key = self.begin(Method::Spread, Vec::new());
@@ -29,7 +29,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Shards such a lookup by a key over the rows that it emits.
+    /// Shards a replicable lookup by a key that is expressed over its output rows.
     pub fn share_lookup(&mut self, at: usize, key: &Key, order: Order) -> Option<()> {
         let (tree, terms) = (self.tree, key.terms.iter());
         let parts = Vec::from_iter(terms.map(|term| tree.part_of(at, term.as_ref()?)));
@@ -40,11 +40,12 @@ impl Planner<'_> {
         if self.attempt_in_one_stage(divide) || self.attempt(|it| it.replicate(at, key)) {
             return Some(());
         }
-        // No exchange may follow a lookup whose consumer needs the order of its rows.
+        // If the consumer needs row order, no exchange may follow, so shard the table anyway.
         (order == Order::Exact).then(|| divide(self))?
     }
 
-    /// Runs the lookups of a job without other state in the partitions that write its results.
+    /// Places the lookups of a job that has no other state in the partitions that write its
+    /// results.
     pub fn share_writers(&mut self, sink: usize) -> Option<()> {
         let (tree, mut node, mut key_column) = (self.tree, sink, Some(1_usize));
         while !self.may_replicate(node) {
@@ -79,7 +80,7 @@ impl Planner<'_> {
         self.attempt(|planner| plan(planner).filter(|()| planner.draft.cuts.len() == cuts))
     }
 
-    /// Shards a node and all below it by the parts of a key that their streams have.
+    /// Replicates the tables at and below a node, and shards the streams by their parts of `key`.
     fn replicate(&mut self, at: usize, key: &Key) -> Option<()> {
         let (tree, edge) = (self.tree, Edge { node: at, side: 0 });
         let node = &tree.nodes[at];
@@ -105,7 +106,7 @@ impl Planner<'_> {
     }
 }
 
-/// The slot whose value an output has, if the output is the key of a record.
+/// The slot that an output copies unchanged, where the output is a record key.
 fn copied_slot(output: &Output) -> Option<usize> {
     match output {
         Output::Column(slot) => Some(*slot),
@@ -132,7 +133,7 @@ impl Tree {
         is_step && inputs.all(|input| self.only_looks_up(input))
     }
 
-    /// True if only lookups follow a node up to an aggregate that can take partials.
+    /// True if a node's rows reach an aggregate that can take partials, with only lookups between.
     fn feeds_panes(&self, at: usize) -> bool {
         for edge in self.edges_from(self.nodes[at].parent) {
             match &self.nodes[edge.node].kind {

@@ -1,7 +1,7 @@
-//! Plans the last stage. The results of one key have one writer, and results that come in the order
-//! of their times have one writer for each derived partition, unless the job declares its
-//! parallelism. Where the operators' own key does not give that, a further stage *gathers* the
-//! results by their derived partition, or those of a table by its declared key.
+//! Plans the last stage. The results of each key have one writer. Results that are ordered by time
+//! have one writer per derived partition, unless the job declares its parallelism. Where the
+//! operators' own key does not ensure this, an extra stage *gathers* the results by derived
+//! partition or, for a table, by its declared key.
 
 use super::Gather;
 use super::keys::{Term, key_parts};
@@ -9,7 +9,7 @@ use super::planner::{Method, Order, Planner};
 use crate::layout::Layout;
 use crate::tree::{Aggregate, Edge, Kind, Node, Output, Tree};
 
-/// The most partitions that write results in order, unless the parallelism is higher.
+/// The maximum number of partitions that write ordered results, unless the parallelism is higher.
 const WRITERS_MAX: i32 = 16;
 
 const ONE_WRITER: &str = "it writes its results in order";
@@ -25,7 +25,8 @@ impl Planner<'_> {
             }
             Kind::Aggregate(it) if it.windows.is_some() && !is_declared => {
                 let has_key = !it.aggregation.group_by.is_empty();
-                // Without pre-aggregation, the writers would get all rows.
+                // Without pre-aggregation, a few writers would get all rows, so shard and then
+                // gather.
                 let takes_rows = wanted.is_rollup
                     || it.takes_retractions
                     || has_sessions && !it.takes_partials
@@ -42,7 +43,8 @@ impl Planner<'_> {
                 if has_key && self.targets > 1 && self.shard(root, Method::Group) {
                     return None;
                 }
-                // The root gets a single task only if no other keyed operator must share it.
+                // Give the root a single task only if no other keyed operator would have to share
+                // it.
                 let is_alone = self.attempt(|planner| {
                     planner.keep_alone(root, ONE_WRITER, Order::Any);
                     (planner.count_keyed_with(root) <= 1).then_some(())
@@ -60,7 +62,7 @@ impl Planner<'_> {
         None
     }
 
-    /// The number of partitions that are routed to by their derived partitions.
+    /// The number of writer partitions, to which rows are routed by derived partition.
     pub fn writers(&self) -> i32 {
         self.targets.min(self.parallelism.max(WRITERS_MAX))
     }
@@ -75,7 +77,7 @@ impl Planner<'_> {
         let edge = Edge { node, side: 0 };
         let inputs = Vec::from_iter(tree.nodes_at(edge));
         let has_one_path = self.attempt(|planner| planner.share_result_key(edge));
-        // A row with an id changes its sender only if a revision below changes its key.
+        // A row with an id moves to another sender only if a revision below changes its key.
         let is_keyed = |it: &&Node| !key_parts(it, 0).is_empty();
         let may_move = !tree.has_row_ids || tree.nodes.iter().filter(is_keyed).count() > 1;
         let may_overtake = tree.updates && may_move && !has_one_path && materializer.is_none();
@@ -90,7 +92,8 @@ impl Planner<'_> {
         {
             return None;
         }
-        // The rows of a declared key are state, which few derived partitions must not confine.
+        // Shard by a declared key, since its rows are state that should not be confined to a few
+        // derived partitions.
         let is_by_key = tree.updates_declared_key() && (is_table || is_declared);
         let key = match is_by_key {
             true => self.begin(Method::Hash, vec![Some(Term::Column(1))]),
@@ -105,7 +108,7 @@ impl Planner<'_> {
         })
     }
 
-    /// See [`super::Orders::keeps_results`].
+    /// True if the operators cannot share the declared key; see [`super::Orders::keeps_results`].
     pub(super) fn lacks_declared_key(&mut self) -> bool {
         let (tree, node) = (self.tree, self.tree.nodes.len().saturating_sub(1));
         let is_lacking = |replicates_tables| {
@@ -119,8 +122,8 @@ impl Planner<'_> {
             && [false, true].into_iter().any(is_lacking)
     }
 
-    /// Shards the operators below the sink by columns of the results' key. `edge` has the rows of
-    /// the sink: their values and keys.
+    /// Shards the operators below the sink by columns of the result key. `edge` carries the sink's
+    /// rows, each a value and a key.
     fn share_result_key(&mut self, mut edge: Edge) -> Option<()> {
         let (tree, mut columns, mut width) = (self.tree, vec![1], 2);
         while tree.scans_at(edge).next().is_none() {
@@ -129,7 +132,7 @@ impl Planner<'_> {
                 let column = tree.key_column(*at, width);
                 column.is_some_and(|it| columns.contains(&it))
             };
-            // The topics of one changelog have a node each, and equal keys meet in one partition.
+            // Each topic of a changelog has its own node, but equal keys meet in one partition.
             let is_changelog = |at: &usize| {
                 let mut scans = tree.scans.iter();
                 scans.any(|it| it.parent.node == *at && it.is_changelog())
@@ -158,7 +161,7 @@ impl Planner<'_> {
     }
 }
 
-/// The columns of a node's input that an output has as they are.
+/// The input columns of a node that an output copies unchanged.
 fn columns_in(output: &Output, node: &Node) -> Vec<usize> {
     let column = |slot: usize| node.slots[0].iter().position(|it| *it == slot);
     match output {
@@ -194,7 +197,7 @@ impl Tree {
             && self.logical.as_ref().is_some_and(|it| !it.key.is_empty())
     }
 
-    /// The column, among so many, in which a node emits its whole key.
+    /// The column in which a node emits its whole key, given that its rows have `width` columns.
     fn key_column(&self, at: usize, width: usize) -> Option<usize> {
         let scan = self.scans.iter().find(|it| it.parent.node == at);
         match &self.nodes[at].kind {
@@ -205,7 +208,7 @@ impl Tree {
         }
     }
 
-    /// The rank of `Compiler::materialize_upserts`, which is two nodes below the sink.
+    /// Finds the rank that `Compiler::materialize_upserts` adds, two nodes below the sink.
     fn materializer(&self, sink: usize) -> Option<usize> {
         let at = sink.checked_sub(2)?;
         let Kind::Rank(rank) = &self.nodes[at].kind else {

@@ -1,5 +1,5 @@
-//! Finds the partition of a row. The hash is a stored format: the state of a version lies where it
-//! has put the rows.
+//! Finds the partition of a row. The hash is part of the storage format, because it determines
+//! which partition holds a job version's state for each key.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -17,12 +17,12 @@ use crate::events::split_source;
 use crate::row_id::partition_key;
 use crate::tree::{Action, Calc, Change, Kind, Loaded, Node, Tree, Upsert};
 
-/// Results without a key change their partition after so many offsets, which keeps batches large.
+/// Keyless results switch partition after this many source offsets, which keeps batches large.
 const KEYLESS_RUN: i64 = 256;
 
 const NULL_HASH: u64 = 1;
 
-/// How rows are divided among the first so many partitions of a stage.
+/// How rows are distributed over the first `partitions` partitions of a stage.
 #[derive(Clone, Debug)]
 pub struct Route {
     pub partitions: i32,
@@ -30,45 +30,46 @@ pub struct Route {
     pub(super) as_null: AsNull,
 }
 
-/// The values that go where NULL goes.
+/// Which values are routed to the same partition as NULL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AsNull {
     None,
-    /// A join or an aggregation cannot read such a column, and may take it for NULL.
+    /// Objects and arrays, which a join or an aggregation cannot read and may treat as NULL.
     ObjectsAndArrays,
-    /// Also their JSON, because a join compares a computed value with a record's key.
+    /// Objects, arrays and their JSON text, for a join that compares a computed value with a record
+    /// key.
     AlsoAsText,
 }
 
 #[derive(Clone, Debug)]
 pub enum By {
-    /// No operator of the stage keeps these rows by a key.
+    /// By source partition, for rows that no operator of the stage keeps by key.
     SourcePartition,
-    /// The same, but the records of one source partition are divided too.
+    /// By offset, for unkeyed rows, so that the records of one source partition are spread too.
     Offset,
-    /// For partials, the columns are those of the group.
+    /// By the hash of these terms. For partials, they refer to the columns of the group.
     Key(Vec<Term>),
-    /// The derived partition, among so many, of a group of the aggregation at the root.
+    /// By the derived partition of a root aggregation's group, given the derived partition count.
     Group(Vec<Term>, i32),
-    /// The derived partition, among so many, of a result that has this key.
+    /// By the derived partition of a result with this key, given the derived partition count.
     ResultKey(Term, i32),
-    /// The key of a changelog's record.
+    /// By the key of a changelog's record.
     RecordKey,
-    /// The identity of each row that a change event changes; see [`Route::split`].
+    /// By the identity of each row that a change event affects; see [`Route::split`].
     Identity,
-    /// The key of a table's record, which is the key of its lookup.
+    /// By the key of a table's record, which is also the lookup key.
     TableKey,
-    /// The lookup's key in a table's row. The row that it replaces may be in any partition.
+    /// By the lookup key in a table's row. The row that it replaces may be in any partition.
     TableRow(Vec<Term>),
-    /// The first partition gets a table's record, and the others get copies.
+    /// Broadcast: the first partition gets a table's record, and the others get copies.
     All,
 }
 
-/// An event for the partitions that do not get a table's record.
+/// The event sent to the partitions to which a table's record is not routed.
 pub struct Notice {
     pub event: Vec<u8>,
-    /// False if it matters only for what the table knows of all its keys: whether compaction has
-    /// removed records, and the earliest substitute time.
+    /// False if the notice replaces no row, and affects only table-wide state: whether compaction
+    /// has removed records, and the earliest substitute time.
     pub replaces_row: bool,
     pub has_substitute_time: bool,
 }
@@ -97,7 +98,7 @@ impl Route {
             By::All => return 0,
             By::Offset => mix(position.partition as u64, position.offset as u64),
             By::RecordKey => hash_bytes(upsert_of(row).0),
-            // The event as a whole has a partition only for its dead letter.
+            // The changes are routed one by one. This partition is only for a dead letter.
             By::Identity => {
                 let first = Change::decode(&mut Reader::new("event", row));
                 hash_bytes(first.map_or(&[][..], |it| it.identity))
@@ -127,8 +128,8 @@ impl Route {
         (((hash >> 32) * self.partitions as u64) >> 32) as i32
     }
 
-    /// Each change in the event of a sharded table of change events, with its partitions. A
-    /// truncation goes to all of them. `None` for any other event.
+    /// Splits an event of a sharded table of change events into its changes, each with its
+    /// partitions. A truncation goes to all of them. `None` for any other event.
     pub fn split<'e>(
         &self,
         event: &'e [u8],
@@ -159,7 +160,8 @@ impl Route {
         hashes.fold(0, mix)
     }
 
-    /// `None` unless the event is a record of a table in several partitions.
+    /// Builds the notice for the other partitions. `None` unless the event is a record of a table
+    /// with several partitions.
     pub fn notice(&self, event: &[u8]) -> Option<Notice> {
         let replaces_row = match self.by {
             _ if self.partitions == 1 => return None,
@@ -168,7 +170,7 @@ impl Route {
             _ => return None,
         };
         let upsert = Upsert::decode(&mut Reader::new("event", event)).ok()?;
-        // No lookup has an empty key.
+        // If no row is replaced, send an empty key, which no lookup uses.
         let key = if replaces_row {
             upsert_of(event).0
         } else {
@@ -194,7 +196,7 @@ fn upsert_of(event: &[u8]) -> (&[u8], &[u8]) {
     (key, &bytes[bytes.len() - reader.remaining()..])
 }
 
-/// A table's row as its lookup takes it. `None` if it cannot be evaluated.
+/// Applies the view's projections to a table's row. `None` if they cannot be evaluated.
 fn viewed<'r>(tree: &Tree, position: Position, row: &'r [u8]) -> Option<Cow<'r, [u8]>> {
     let view = tree.scans.get(split_source(position.partition).0)?;
     let mut bytes = Cow::Borrowed(row);
@@ -231,7 +233,7 @@ fn target_of(tree: &Tree, position: Position, key: &Value<'_>, targets: i32) -> 
     }
 }
 
-/// The text by which the results of the root's group choose their derived partition.
+/// The key text that determines the derived partition for a group of the root aggregation.
 fn group_key(terms: &[Term], tree: &Tree, position: Position, row: &[u8]) -> String {
     let (mut group, mut key) = (Vec::new(), String::new());
     if let Some(Kind::Aggregate(root)) = tree.nodes.last().map(|node| &node.kind) {
@@ -245,8 +247,9 @@ fn group_key(terms: &[Term], tree: &Tree, position: Position, row: &[u8]) -> Str
 }
 
 impl Term {
-    /// A value that cannot be evaluated is NULL. Its row fails in whichever partition it is. With
-    /// `is_field`, that includes a column without a single value.
+    /// Evaluates the term for a row, and calls `look` with the value. A value that cannot be
+    /// evaluated is NULL, since its row fails in any partition. With `is_field`, so is a column
+    /// that an expression cannot read as a field.
     fn look<T>(
         &self,
         tree: &Tree,
@@ -290,7 +293,7 @@ fn compute<T>(
     Some(look(&value))
 }
 
-/// A row as the node itself evaluates it.
+/// Loads a row with the same slots and settings as the node uses to evaluate it.
 fn loaded<'r>(tree: &Tree, node: &Node, side: usize, bytes: &'r [u8]) -> Loaded<'r> {
     let mut row = Loaded::new(node.names.len(), tree.nulls_bad_values);
     (row.row.errors_are_null, row.has_current_planner) = (node.is_over_results, true);
@@ -298,7 +301,7 @@ fn loaded<'r>(tree: &Tree, node: &Node, side: usize, bytes: &'r [u8]) -> Loaded<
     row
 }
 
-/// The row from this column on.
+/// The encoded row from `column` to its end.
 #[inline]
 pub fn column_at(mut row: &[u8], column: usize) -> &[u8] {
     for _ in 0..column {
@@ -333,8 +336,9 @@ fn hash_column(row: &[u8], as_null: AsNull) -> u64 {
     hash
 }
 
-/// Equal values have equal hashes, and so has a value with its JSON, as which a lookup compares it
-/// with the key of a record. So one hash serves all operators of a stage.
+/// Hashes a value for routing. Equal values have equal hashes. So do a value and its JSON text, the
+/// form in which a lookup compares it with a record key. One hash thus serves all operators of a
+/// stage.
 fn hash_value(value: &Value<'_>, as_null: AsNull) -> u64 {
     match value {
         Value::Null => NULL_HASH,
@@ -366,7 +370,7 @@ fn hash_text(text: &[u8], as_null: AsNull) -> u64 {
 
 #[inline]
 fn hash_number(number: f64) -> u64 {
-    // The sum turns a negative zero into zero.
+    // Adding 0.0 turns negative zero into positive zero.
     (number + 0.0).to_bits()
 }
 
@@ -378,7 +382,7 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
     words.chain([last]).fold(0, mix)
 }
 
-/// Each bit of the result depends on all bits of both numbers.
+/// Mixes a word into a hash, so that each output bit depends on all bits of both inputs.
 #[inline]
 fn mix(hash: u64, word: u64) -> u64 {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;

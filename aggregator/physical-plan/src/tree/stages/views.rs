@@ -1,4 +1,5 @@
-//! Shards the lookups in a view, whose versions are the rows of other operators or of a stream.
+//! Shards lookups whose table is a view, so that its versions are the rows of other operators or of
+//! a stream.
 //!
 //! | view | its rows |
 //! |---|---|
@@ -7,11 +8,12 @@
 //! | Any other. | All tasks get each row, because any of them may have the version that it replaces. Only one keeps its columns. |
 //!
 //! In a view that revises its rows, each change is a version, and which changes occur depends on
-//! the order of the input. So each of its operators shares a key with those below it, or has a
-//! [`Reorder`](super::Reorder). The changes of one row must reach the lookup in order too. They do
-//! if an aggregate or a rank makes them; otherwise the lookup puts them in order.
+//! the input order. So each of the view's operators shares a key with those below it, or has a
+//! [`Reorder`](super::Reorder). The changes of one row must also reach the lookup in order. That
+//! holds if an aggregate or a rank emits them; otherwise the lookup sorts them.
 //!
-//! The rows of a view of the latest rows may come in any order, unless their positions are equal.
+//! A view that keeps the latest row per key accepts its rows in any order, unless their positions
+//! are equal.
 
 use streamgauge_logical_plan::logical::{JoinBound, RankFunction};
 
@@ -23,8 +25,8 @@ use super::route::Route;
 use crate::tree::{Edge, Kind, TableOrigin, Tree};
 
 impl Planner<'_> {
-    /// Gives a sharded lookup an exchange for its versions, if these may have substitute times.
-    /// Each sender has the keys of one receiver, so the versions keep their order.
+    /// Adds an exchange for the versions of a sharded lookup, if they may have substitute times.
+    /// Each sender holds the keys of one receiver, so the versions stay in order.
     pub fn cut_view(&mut self, at: usize, key: &Key) {
         let tree = self.tree;
         if !tree.has_substitute_times(at) || matches!(self.method(key), Method::Alone(_)) {
@@ -37,8 +39,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Shards a lookup in a view, and sends the view's rows to all its tasks. Returns false for any
-    /// other node.
+    /// Shards a lookup whose table is a view, and broadcasts the view's rows to all its tasks.
+    /// Returns false for any other node.
     pub fn shard_over_view(&mut self, at: usize) -> bool {
         let (tree, [left, right]) = (self.tree, [0, 1].map(|side| Edge { node: at, side }));
         if matches!(tree.origin_of(at), Some(TableOrigin::Records) | None) {
@@ -71,8 +73,8 @@ impl Planner<'_> {
         })
     }
 
-    /// True for an operator in a view that revises its rows. It must change each of its rows as it
-    /// would in one partition. A sort in front of another operator only serves that one.
+    /// True for a stateful operator in a view that revises its rows. It must emit the same changes
+    /// to each row as it would in one partition. A sort counts only if it feeds the lookup itself.
     pub(super) fn makes_versions(&self, at: usize) -> bool {
         let Some(table) = self.tree.revised_table_of(at) else {
             return false;
@@ -84,7 +86,7 @@ impl Planner<'_> {
         }
     }
 
-    /// True for a lookup if the new row of a key in its view may precede the old row's retraction.
+    /// True for a lookup whose view may deliver a key's new row before the old row's retraction.
     pub(super) fn may_overtake_in_view(&self, at: usize) -> bool {
         let (tree, table) = (self.tree, Some(Edge { node: at, side: 1 }));
         let nodes = (0..at).filter(|it| tree.revised_table_of(*it) == table);
@@ -96,7 +98,7 @@ impl Planner<'_> {
             Kind::Rank(rank) => rank.function == RankFunction::RowNumber,
             other => matches!(other, Kind::Aggregate(_)) || self.is_stateless(node),
         };
-        // A revising OVER emits partition by partition, and a row may have moved between them.
+        // A revising OVER emits one partition at a time, and a row may have changed partition.
         let is_revising_over =
             |node: usize| matches!(&tree.nodes[node].kind, Kind::Over(it) if it.firing.is_some());
         let mut last = nodes.clone().filter(|it| self.consumer_of(*it) == table);
@@ -104,8 +106,8 @@ impl Planner<'_> {
             || nodes.clone().any(is_by_changes) && !last.all(keeps_rows_by_key)
     }
 
-    /// True for a lookup in a view of the latest rows, if rows with equal positions would come from
-    /// several senders. The last of them wins, so the lookup must put them in order.
+    /// True for a lookup whose view keeps the latest row per key, if rows with equal positions
+    /// would come from several senders. The last one wins, so the lookup must sort them.
     pub(super) fn has_ties_in_view(&mut self, at: usize) -> bool {
         let tree = self.tree;
         let has_ties = matches!(tree.origin_of(at), Some(TableOrigin::Latest(..)))
@@ -125,7 +127,7 @@ pub(super) fn onward(tree: &Tree, places: &[Place], scan: usize, first: &Route) 
 }
 
 impl Tree {
-    /// `None` unless the node is a lookup.
+    /// The origin of a lookup's table versions; `None` if the node is not a lookup.
     fn origin_of(&self, at: usize) -> Option<&TableOrigin> {
         match &self.nodes[at].kind {
             Kind::Join(join) => Some(&join.lookup.as_ref()?.origin),
@@ -133,14 +135,14 @@ impl Tree {
         }
     }
 
-    /// The right side of the lookup in whose view a node is, if that view revises its rows.
+    /// If a node is in a view that revises its rows, returns the right input of that view's lookup.
     fn revised_table_of(&self, at: usize) -> Option<Edge> {
         let mut way = self.edges_from(self.nodes[at].parent);
         let table = way.find(|it| it.side == 1 && self.origin_of(it.node).is_some());
         table.filter(|it| matches!(self.origin_of(it.node), Some(TableOrigin::Changes)))
     }
 
-    /// The column in which the rows of such a view have their key. `at` is its lookup.
+    /// The column that holds the row key in the rows of the view that lookup `at` reads.
     pub fn view_key(&self, at: usize) -> Option<usize> {
         let node = &self.nodes[at];
         let Kind::Join(join) = &node.kind else {
@@ -150,7 +152,7 @@ impl Tree {
         slots.position(|slot| Some(*slot) == join.right_key_slot)
     }
 
-    /// True for a lookup by event time in a view whose versions may have substitute times.
+    /// True for an event-time lookup whose view may have versions with substitute times.
     pub fn has_substitute_times(&self, at: usize) -> bool {
         let Kind::Join(join) = &self.nodes[at].kind else {
             return false;

@@ -9,7 +9,7 @@ use streamgauge_logical_plan::syntax::{
 
 use crate::sql::lower::window_column;
 
-/// The most words of an expression that its column is named after.
+/// The maximum number of an expression's words that are used in its generated column name.
 const NAME_WORDS_MAX: usize = 3;
 
 /// The SELECT that names the columns of a query. `None` for VALUES and for a query in parentheses.
@@ -21,9 +21,9 @@ pub(super) fn first_select(query: &mut Query) -> Result<Option<&mut Select>, Ref
     }
 }
 
-/// Gives an alias to each column that lacks a name of its own, and returns these columns.
+/// Generates an alias for each column without a unique name, and returns those columns.
 pub(super) fn name_columns(query: &mut Query, text: &SqlText) -> Result<Vec<Item>, Refusal> {
-    // A new name hides no field or alias, but ORDER BY may use it.
+    // A generated name must not shadow a field or alias, but may occur in ORDER BY.
     let used = text.names(&query.tail_mut().map_or(0..0, |it| it.span.clone()));
     let (mut taken, mut named) = (BTreeSet::new(), Vec::new());
     for item in first_select(query)?.into_iter().flat_map(Select::items_mut) {
@@ -40,7 +40,7 @@ pub(super) fn name_columns(query: &mut Query, text: &SqlText) -> Result<Vec<Item
     Ok(named)
 }
 
-/// A name such as `sum_amount`.
+/// Derives a column name such as `sum_amount` from an expression.
 fn name_of(expr: &Expr, text: &SqlText) -> String {
     let words = text
         .words_of(expr)
@@ -54,8 +54,8 @@ fn name_of(expr: &Expr, text: &SqlText) -> String {
         .unwrap_or("column".to_owned())
 }
 
-/// Puts expressions in the place of the positions in GROUP BY, which gap filling and table
-/// functions look for there.
+/// Replaces positions in GROUP BY with the selected expressions, because gap filling and table
+/// functions look for those there.
 pub(super) fn write_out_positions(select: &mut Select, edits: &mut Edits) {
     let items = Vec::from_iter(
         select

@@ -8,7 +8,7 @@ use streamgauge_logical_plan::syntax::{
 
 use crate::sql::lower::{conjunction, conjuncts};
 
-/// The circumstances in which an ad hoc query is read.
+/// The context in which an ad hoc query is parsed.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
     pub(crate) is_bounded: bool,
@@ -19,7 +19,7 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// For a query that ends. `now()` is this many milliseconds since the epoch.
+    /// Creates the context of a bounded query. `now()` returns `now_ms`, in epoch milliseconds.
     pub fn bounded(now_ms: i64) -> Environment {
         Environment {
             now_ms: Some(now_ms),
@@ -27,13 +27,13 @@ impl Environment {
         }
     }
 
-    /// For a query that follows its topics.
+    /// Creates the context of an unbounded query, which follows its topics.
     pub fn following() -> Environment {
         Environment::timeless(false)
     }
 
-    /// For a query that is saved as a job. It loses a filter for its recent records if a job cannot
-    /// have that.
+    /// Creates the context of a query that is saved as a job. A filter for recent records is
+    /// dropped if a job cannot have it.
     pub fn job() -> Environment {
         Environment {
             is_job: true,
@@ -41,7 +41,7 @@ impl Environment {
         }
     }
 
-    /// The same without the loss of a filter.
+    /// A copy of this context that does not drop the filter for recent records.
     pub fn keeping_filters(&self) -> Environment {
         Environment {
             is_job: false,
@@ -56,7 +56,7 @@ impl Environment {
         }
     }
 
-    /// Sets the zone of a statement that sets none. Fails unless it is an IANA name.
+    /// Sets the default time zone for statements that set none. Fails unless it is an IANA name.
     pub fn in_time_zone(self, name: &str) -> Result<Environment, String> {
         let zone = time_zone_named(&Text::default().with_text(name.to_owned()));
         let zone = zone.map_err(|it| with_help(it.reason, it.suggestion.unwrap_or_default()))?;
@@ -71,8 +71,8 @@ impl Environment {
         syntax::time_zone_set_by(sql)
     }
 
-    /// Tokenizes a script with its zone and the current time. Also returns the filter that a job
-    /// has lost: the conditions of the first WHERE that only keep the recent records.
+    /// Tokenises a script with its time zone and the current time. For a job, also removes and
+    /// returns the conditions of the first WHERE that only select recent records.
     pub fn read(&self, sql: &Text) -> Result<(SqlText, Option<String>), Refusal> {
         let text = SqlText::of_query(sql, self.time_zone.as_deref(), self.now_ms)?;
         let Some(predicate) = self
@@ -94,7 +94,7 @@ impl Environment {
             .partition(|part| keeps_recent(part, zone) || has_start && ends_now(part));
         let (mut edits, span) = (Edits::default(), predicate.span());
         if has_start {
-            // Without a condition, the word WHERE goes too.
+            // If no condition remains, remove the keyword WHERE too.
             edits.replace(
                 span.start - usize::from(kept.is_empty())..span.end,
                 &Vec::from_iter(&kept),

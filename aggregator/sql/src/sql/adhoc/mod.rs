@@ -1,7 +1,7 @@
 //! Lowers the statement of an ad hoc query.
 //!
-//! The outermost SELECT gets a name for each column (`columns.rs`). Its ORDER BY, LIMIT and OFFSET
-//! stay beside the plan, to be applied to the results.
+//! Each column of the outermost SELECT gets a name (`columns.rs`). Its ORDER BY, LIMIT and OFFSET
+//! are kept out of the plan, and applied to the results.
 
 mod columns;
 mod environment;
@@ -25,29 +25,29 @@ pub use environment::Environment;
 pub use pushdown::ScanBounds;
 use pushdown::scan_bounds;
 
-/// An ad hoc query that has been read.
+/// A parsed and lowered ad hoc query.
 #[derive(Clone, Debug, Default)]
 pub struct AdHocStatement {
     pub written: Text,
-    /// The plan whose results are sorted and cut. It is `Some` once the statement is read.
+    /// The plan, without the final ORDER BY and LIMIT. Always `Some` once the statement is read.
     pub lowered: Option<Result<Read, Refusal>>,
     /// The statement to save as a job, which keeps ORDER BY with LIMIT as a top-N.
     pub job_sql: Text,
-    /// The clauses that `job_sql` lacks.
+    /// The names of the clauses that were dropped from `job_sql`, such as `LIMIT`.
     pub dropped: Option<&'static str>,
-    /// The condition on the current time that the statement has lost, to become a job.
+    /// The condition on the current time that was removed to make the statement a job.
     pub dropped_filter: Option<String>,
-    /// `None` is UTC.
+    /// The statement's time zone; `None` means UTC.
     pub time_zone: Option<String>,
     /// The selected columns. `None` if they depend on the records.
     pub columns: Option<Vec<String>>,
     /// The columns that the plan has only for ORDER BY.
     pub hidden: Vec<String>,
-    /// The columns that divide.
+    /// The columns computed by a division, or by an aggregate that divides, such as AVG.
     quotients: Vec<String>,
-    /// True if SELECT has a bound of its window.
+    /// True if the SELECT list includes a window bound.
     pub selects_window: bool,
-    /// True if the plan ends with a projection that has the bounds of a window besides `columns`.
+    /// True if the plan's final projection has window bounds in addition to `columns`.
     pub has_added_bounds: bool,
     pub order: Vec<OrderKey>,
     pub limit: Option<usize>,
@@ -56,11 +56,11 @@ pub struct AdHocStatement {
     /// The topic that a script inserts into.
     pub target: Option<String>,
     pub is_script: bool,
-    /// The topics without a schema whose fields decide what a name or a position means.
+    /// The schemaless topics whose fields must be sampled to resolve a name or a position.
     pub topics_to_sample: BTreeSet<String>,
-    /// The topic and the name of each field whose absence has given that name another meaning.
+    /// The (topic, field) pairs whose absence made the field's name resolve to something else.
     pub substituted: BTreeSet<(String, String)>,
-    /// Those of the binder. The others are about settings that only a job has.
+    /// The binder's warnings. The others are omitted, as they concern settings that only jobs have.
     pub warnings: BTreeSet<String>,
     environment: Environment,
 }
@@ -70,14 +70,14 @@ pub struct OrderKey {
     pub column: String,
     pub is_descending: bool,
     pub nulls_first: bool,
-    /// True for a STRING, once the plan is known.
+    /// True if the column's declared type is STRING. Set once the plan is known.
     pub is_declared_text: bool,
-    /// A number in ORDER BY, or ALL, whose columns only the plan shows.
+    /// A position or ALL in ORDER BY that can be resolved to columns only from the plan.
     position: Option<Text>,
 }
 
 impl AdHocStatement {
-    /// `file` names the statement in errors.
+    /// Parses, binds and lowers an ad hoc query. `file` names the statement in errors.
     pub fn read(
         sql: &str,
         file: &str,
@@ -89,13 +89,13 @@ impl AdHocStatement {
         read.map_err(|refusal| diagnostic(refusal, &text, file))
     }
 
-    /// Reads the statement again, now that the fields of its topics are known.
+    /// Reads the statement again, using the sampled fields of its topics.
     pub fn with_fields(&self, fields: &Samples, file: &str) -> Result<AdHocStatement, Diagnostic> {
         let read = AdHocStatement::resolved(&self.written, &self.environment, fields);
         read.map_err(|refusal| diagnostic(refusal, &self.written, file))
     }
 
-    /// The declared types of the columns. Any other quotient counts as a double, as it is rounded.
+    /// The declared column types. A quotient without one is a double, because it is rounded.
     pub fn column_types(&self) -> Vec<(String, DeclaredType)> {
         let scope = match &self.lowered {
             Some(Ok(Read::Nested(planned))) => planned.0.root.typed_scope(false),
@@ -176,7 +176,7 @@ impl AdHocStatement {
                 .filter(|it| it.rest.is_empty())
                 .map(|it| Vec::from_iter(it.columns.into_iter().map(|it| it.name)));
         }
-        // The fields of a topic count in the order in which its records have them.
+        // With `*`, positions refer to a topic's fields in the order of its records.
         if let Some(topic) = findings.topic_of_star.filter(|_| read.has_positions()) {
             columns = fields.names(&topic).map(|it| it.cloned().collect());
             read.topics_to_sample.insert(topic);
@@ -224,7 +224,7 @@ impl AdHocStatement {
         Ok(())
     }
 
-    /// Takes ORDER BY, LIMIT and OFFSET off a bound query, and describes its columns.
+    /// Moves ORDER BY, LIMIT and OFFSET from a bound query to `self`, and records its columns.
     fn take_tail(
         &mut self,
         query: &mut Query,
@@ -262,7 +262,7 @@ impl AdHocStatement {
             };
             self.selects_window = select.items().any(has_bound);
             write_out_positions(select, edits);
-            // The order also chooses the row of each key.
+            // Keep ORDER BY in `job_sql`, because DISTINCT ON uses it to choose each key's row.
             if is_single && select.distinct_on.is_some() {
                 tail.span.start = tail.order_end;
             }
@@ -296,7 +296,8 @@ impl AdHocStatement {
         Ok(())
     }
 
-    /// The column of a key. One that is not selected is added under a name that is not `taken`.
+    /// Returns the column for an ORDER BY key. A key that is not selected is added as a hidden
+    /// column, with a name that is not in `taken`.
     fn order_column(
         &mut self,
         key: &Expr,
@@ -321,7 +322,7 @@ impl AdHocStatement {
                 it.name() == name || *value.binding() == Binding::Alias(it.position)
             })
         });
-        // The column itself goes before a member that is merely named after it.
+        // Prefer the column itself to a member that merely has the same name.
         let is_column =
             |it: &Item| is_single && value.name().is_some() && it.expr.is_equivalent(value);
         let named = find(&is_column).or(named);
@@ -356,7 +357,7 @@ impl AdHocStatement {
     }
 }
 
-/// The query of a script, unless it has a target.
+/// The script's query, if its results are displayed rather than inserted into a topic.
 fn shown(script: &mut Script) -> Option<&mut Query> {
     script
         .queries

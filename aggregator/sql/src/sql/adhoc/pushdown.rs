@@ -1,4 +1,4 @@
-//! Finds the partitions, offsets and times outside of which WHERE is true for no record.
+//! Derives from WHERE the partitions, offsets and timestamps that a query needs to scan.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -9,11 +9,11 @@ use crate::sql::lower::conjuncts;
 
 const ALL: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
-/// The records that a query needs. WHERE still applies to those that are read.
+/// Bounds on the records that a query must scan. WHERE is still applied to those records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanBounds {
     partitions: RangeInclusive<i64>,
-    /// The partitions of an IN list.
+    /// The partitions listed in `_partition IN (…)`, if there is such a condition.
     listed: Option<BTreeSet<i64>>,
     pub offsets: RangeInclusive<i64>,
     /// Record timestamps.
@@ -41,7 +41,7 @@ impl ScanBounds {
                 .is_none_or(|it| it.contains(&partition))
     }
 
-    /// Takes one of the conditions that AND connects. Returns `None` if it is no bound.
+    /// Narrows the bounds by one conjunct of WHERE. Returns `None` if it is not a bound.
     fn narrow(&mut self, condition: &Expr, zone: Option<&str>) -> Option<()> {
         let operands = condition.operands();
         let (column, operand, is_mirrored) = match operands[..] {
@@ -88,7 +88,7 @@ impl ScanBounds {
     }
 }
 
-/// There are bounds only if WHERE directly filters the records of one topic.
+/// Derives the scan bounds from WHERE. Unrestricted unless WHERE directly filters one topic.
 pub(super) fn scan_bounds(select: &Select, zone: Option<&str>) -> ScanBounds {
     let (from, mut bounds) = (&select.from, ScanBounds::default());
     if from.joins.is_empty()

@@ -7,7 +7,7 @@
 //! | A key of GROUP BY | unless SELECT reads such a column, or does without that key |
 //! | WHERE, SELECT, and within an aggregate | if no table has such a column |
 //!
-//! A name after its table is never an alias.
+//! A name that is qualified by its table is never an alias.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,19 +18,19 @@ use streamgauge_logical_plan::syntax::{Binding, Expr, Item, Kind, Select};
 use super::Binder;
 use super::scope::{Input, Presence};
 
-/// The columns of a SELECT, as its other clauses see them.
+/// The columns of a SELECT, for resolving aliases in its clauses.
 #[derive(Default)]
 pub(super) struct Aliases {
     items: Vec<Item>,
     /// The keys of GROUP BY as they are written.
     keys: Vec<Expr>,
-    /// The positions of the items that are keys by their alias or position.
+    /// The positions of the SELECT items that GROUP BY refers to by alias or position.
     grouped_items: BTreeSet<usize>,
     /// The columns that SELECT reads.
     read: BTreeSet<String>,
     /// The columns that GROUP BY reads. `None` without an aggregation.
     grouped: Option<BTreeSet<String>>,
-    /// See [`Binder::difference_in`], for the items that have been bound.
+    /// The result of [`Binder::difference_in`] for each item bound so far, by position.
     pub differences: BTreeMap<usize, Range<usize>>,
 }
 
@@ -39,7 +39,7 @@ pub(super) enum Clause {
     /// Any expression over the rows before an aggregation.
     Rows,
     Select,
-    /// A name that is the whole argument of an aggregate with OVER, and so no part of a key.
+    /// A name that is the entire argument of an aggregate with OVER, and so is not part of a key.
     OverArgument,
     Having,
     /// QUALIFY and ORDER BY.
@@ -63,7 +63,7 @@ impl Aliases {
 }
 
 impl Binder<'_> {
-    /// Also binds the keys of GROUP BY that are aliases.
+    /// Collects the aliases of a SELECT, and binds the GROUP BY keys that refer to them.
     pub(super) fn aliases_of(&mut self, select: &mut Select) -> Aliases {
         let items = Vec::from_iter(select.items().cloned());
         let (read, keys) = (
@@ -121,7 +121,7 @@ impl Binder<'_> {
         aliases
     }
 
-    /// The column of SELECT whose alias is this key of GROUP BY.
+    /// The SELECT item that a GROUP BY key refers to by alias, if any.
     fn item_of_key<'a>(
         &self,
         key: &Expr,
@@ -136,13 +136,13 @@ impl Binder<'_> {
         if !is_declared && !inputs.iter().any(Input::is_open) {
             return (!self.meaning.state_format.is_legacy()).then_some(item);
         }
-        // A topic without a schema may have any field. As in Flink, a job prefers that.
+        // A schemaless topic may have a field of this name. As in Flink, a job prefers the field.
         let is_needed = !self.columns_in([&item.expr]).is_subset(grouped)
             || self.samples.is_some() && self.find(key).presence > Presence::Sampled;
         (is_needed && !aliases.read.contains(name) && self.meaning.corrects(key)).then_some(item)
     }
 
-    /// The position of the column of SELECT that a key of ORDER BY names without an alias.
+    /// The position of the SELECT item that an ORDER BY key names, if not by an explicit alias.
     pub(super) fn output_named(&self, key: &Expr, aliases: &Aliases) -> Option<usize> {
         let name = key
             .unnested()
@@ -175,7 +175,7 @@ impl Binder<'_> {
         }
     }
 
-    /// `None` if the name is no alias here.
+    /// Resolves a name to an alias of SELECT. `None` if it is not an alias at this position.
     pub(super) fn alias(
         &mut self,
         column: &Expr,
@@ -241,7 +241,8 @@ impl Binder<'_> {
         })
     }
 
-    /// The rule of the earlier planners, which went by words and ignored the only table's name.
+    /// True if earlier planners read the name as an alias. They matched on words, and ignored a
+    /// qualifier that named the only table.
     fn was_alias(&self, column: &Expr, aliases: &Aliases, position: Position) -> bool {
         let names = column.names();
         let mentions = |expr: &Expr| names.last().is_some_and(|name| expr.mentions(name));
@@ -271,7 +272,7 @@ impl Binder<'_> {
             }
     }
 
-    /// The column of SELECT whose alias is the name of a column, after any table.
+    /// The SELECT item whose alias matches a column's name, ignoring any table qualifier.
     fn item_named<'a>(&self, column: &Expr, aliases: &'a Aliases) -> Option<&'a Item> {
         let names = column.names();
         let name = *names.last()?;
@@ -287,7 +288,7 @@ impl Binder<'_> {
         item.filter(|_| names.len() == 1 + usize::from(found.is_qualified))
     }
 
-    /// The names of the columns that some expressions read, without their tables and members.
+    /// The names of the columns that expressions read, without table qualifiers or member paths.
     fn columns_in<'e>(&self, all: impl IntoIterator<Item = &'e Expr>) -> BTreeSet<String> {
         let columns = all.into_iter().flat_map(Expr::columns);
         columns
@@ -296,7 +297,7 @@ impl Binder<'_> {
     }
 }
 
-/// The keys in an element of GROUP BY.
+/// The keys in an element of GROUP BY, with ROLLUP, CUBE and grouping sets flattened.
 fn keys_in(element: &Expr) -> Vec<&Expr> {
     match element.calls(&["ROLLUP", "CUBE", "GROUPING"])
         || matches!(element.kind(), Kind::Row | Kind::Nested)

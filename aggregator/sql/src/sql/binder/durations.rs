@@ -1,7 +1,7 @@
-//! Infers which differences are those of times, from their use beside an INTERVAL or in
-//! `EXTRACT(EPOCH FROM …)`, also through aggregates, aliases and subqueries.
+//! Infers which subtractions are time differences, from their comparison with an INTERVAL or their
+//! use in `EXTRACT(EPOCH FROM …)`, even through aggregates, aliases and subqueries.
 //!
-//! Such a difference is in milliseconds, whatever the unit of its operands.
+//! A time difference is in milliseconds, whatever the unit of its operands.
 
 use std::ops::Range;
 
@@ -34,7 +34,7 @@ const KEEPING: [&str; 19] = [
 ];
 
 impl Binder<'_> {
-    /// The span of the subtraction from which a bound expression has its value.
+    /// The span of the subtraction that a bound expression's value comes from, if any.
     pub(super) fn difference_in(&self, expr: &Expr, aliases: &Aliases) -> Option<Range<usize>> {
         let expr = expr.unnested();
         match (expr.binding(), expr.kind()) {
@@ -66,8 +66,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Rewrites a bound node that takes a duration. The compiler knows a difference that stands
-    /// directly in a comparison or in EXTRACT.
+    /// Rewrites a bound comparison or extraction to treat a time difference as milliseconds. A
+    /// subtraction directly in a comparison or in EXTRACT is left to the compiler.
     pub(super) fn with_durations(&mut self, expr: &Expr, aliases: &Aliases) -> Option<Expr> {
         let is_extraction = expr.calls(&["EXTRACT", "EPOCH"]) && expr.has_keyword(&["EPOCH"])
             || expr.calls(&["DATE_PART"])

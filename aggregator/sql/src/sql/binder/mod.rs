@@ -1,8 +1,8 @@
 //! Resolves each name of a script once: tables and views, columns, aliases and outer values.
 //!
 //! `scope.rs` finds the table of a column, and `aliases.rs` decides between a column and an alias.
-//! The result is a [`Binding`] in the syntax tree. A name that nothing has is bound as a column of
-//! its own SELECT, and the compiler reports it.
+//! The result is a [`Binding`] in the syntax tree. An unknown name is bound as a column of its own
+//! SELECT, and the compiler reports it.
 
 mod aliases;
 mod durations;
@@ -24,31 +24,31 @@ use aliases::{Aliases, Clause, Position};
 pub use samples::Samples;
 use scope::{Input, Scope};
 
-/// The findings of the binder, beside the bindings in the tree.
+/// The binder's output, other than the bindings in the syntax tree.
 #[derive(Default)]
 pub(crate) struct Findings {
-    /// These make a job, which has no samples, read the script in the same way.
+    /// Edits to the SQL text so that a job, which has no samples, resolves it in the same way.
     pub edits: Edits,
-    /// The topics without a schema whose fields could decide a name.
+    /// The schemaless topics whose fields could affect how a name is resolved.
     pub topics: BTreeSet<String>,
-    /// The topic and the field of each name that has another meaning because the sample of this
-    /// topic lacks it.
+    /// The (topic, field) pairs for names that resolve to something else because the topic's sample
+    /// lacks the field.
     pub absent: BTreeSet<(String, String)>,
-    /// The absent fields that stand for an alias, or for a field in another letter case.
+    /// The entries of `absent` that resolved to an alias, or to a field in another letter case.
     pub substituted: BTreeSet<(String, String)>,
-    /// The topic without a schema whose fields are all the columns of the last query.
+    /// The schemaless topic whose fields make up all columns of the last query, as with `*`.
     pub topic_of_star: Option<String>,
 }
 
 struct Binder<'b> {
     meaning: &'b Meaning,
-    /// `None` in a job.
+    /// The sampled fields of the topics; `None` when binding a job.
     samples: Option<&'b Samples>,
     known: Vec<Definition>,
     views: Vec<View>,
-    /// The columns of each view that has been bound.
+    /// The columns of each view bound so far, by view number.
     view_columns: BTreeMap<usize, Input>,
-    /// The SELECTs around the current place, from the outermost one.
+    /// The scopes of the enclosing SELECTs, outermost first.
     scopes: Vec<Scope>,
     outer_values: usize,
     durations: Vec<Range<usize>>,
@@ -56,7 +56,7 @@ struct Binder<'b> {
     warnings: Vec<Refusal>,
 }
 
-/// `samples` is `None` for a job.
+/// Resolves all names in a script. `samples` is `None` for a job.
 pub(super) fn bind(script: &mut Script, meaning: &Meaning, samples: Option<&Samples>) -> Findings {
     let mut binder = Binder {
         meaning,
@@ -101,7 +101,8 @@ impl Binder<'_> {
         self.known.push(definition);
     }
 
-    /// Returns the columns of the result. `is_shown` says that this is that of an ad hoc query.
+    /// Binds a query and returns its columns. `is_shown` is true for an ad hoc query's final
+    /// result.
     fn query(&mut self, query: &mut Query, is_shown: bool) -> Input {
         query.has_types = self
             .known
@@ -120,7 +121,7 @@ impl Binder<'_> {
                     (1..=rows.first().map_or(0, Vec::len)).map(|it| format!("column{it}")),
                 )
             }
-            // The ORDER BY after a query names the columns of its result.
+            // A trailing ORDER BY needs no binding, since it names the query's result columns.
             Body::Nested(query) | Body::Ordered(query, _) => self.query(query, false),
             Body::With(views, query) => {
                 let before = self.known.len();
@@ -191,7 +192,7 @@ impl Binder<'_> {
         for item in select.items_mut() {
             let name = item.name();
             self.expression(&mut item.expr, &found, found.clause_of_item(item.position));
-            // A column keeps the letter case in which SELECT has it.
+            // Add an alias, so that the column keeps the letter case written in SELECT.
             if item.expr.is_column()
                 && item.name() != name
                 && item.name().eq_ignore_ascii_case(&name)
@@ -238,7 +239,7 @@ impl Binder<'_> {
         found
     }
 
-    /// Binds an expression that sees no aliases.
+    /// Binds an expression in which aliases are not visible.
     fn value(&mut self, expr: &mut Expr) {
         self.expression(expr, &Aliases::default(), Clause::Rows);
     }
@@ -291,7 +292,7 @@ impl Binder<'_> {
             .extend(format_of_other_dialect(expr).or_else(|| truncated_literal(expr)));
     }
 
-    /// Binds a query, and then the values that it takes from the current SELECT.
+    /// Binds a subquery, and then the outer values that it references in the current SELECT.
     fn subquery(
         &mut self,
         subquery: &mut Subquery,
@@ -311,7 +312,7 @@ impl Binder<'_> {
         result
     }
 
-    /// Runs a step in a scope of these tables.
+    /// Runs `step` in a new scope that contains `inputs`.
     fn within<T>(&mut self, inputs: Vec<Input>, step: impl FnOnce(&mut Self) -> T) -> T {
         self.scopes.push(Scope {
             inputs,
@@ -324,7 +325,7 @@ impl Binder<'_> {
     }
 }
 
-/// The warning for `date_format(t, '%H:%M')`, whose percent signs would be printed.
+/// Warns about `date_format(t, '%H:%M')`, which would print the percent signs literally.
 fn format_of_other_dialect(call: &Expr) -> Option<Refusal> {
     let format = call
         .calls(&["date_format"])
@@ -343,7 +344,7 @@ fn format_of_other_dialect(call: &Expr) -> Option<Refusal> {
     })
 }
 
-/// The warning for `TIMESTAMP '… 10:00:00.000250'`, whose value has whole milliseconds.
+/// Warns about `TIMESTAMP '… 10:00:00.000250'`, which is truncated to milliseconds.
 fn truncated_literal(literal: &Expr) -> Option<Refusal> {
     let is_time = matches!(literal.kind(), Kind::Literal)
         && literal.word().is_any(&["TIMESTAMP", "TIMESTAMPTZ"]);

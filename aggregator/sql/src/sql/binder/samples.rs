@@ -1,5 +1,5 @@
-//! The kinds of values in the sampled records of undeclared topics, and the spellings that tell a
-//! job of them.
+//! The kinds of values in sampled records of undeclared topics, and the SQL rewrites that make a
+//! job, which has no samples, treat them in the same way.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ use streamgauge_logical_plan::syntax::{Binding, Expr, Kind, Select};
 
 use super::Binder;
 
-/// The fields at the top level of some records of each topic, in their order there.
+/// The top-level fields in sampled records of each topic, in the order in which they appear.
 #[derive(Clone, Debug, Default)]
 pub struct Samples(BTreeMap<String, IndexMap<String, Values>>);
 
-/// The values that one field has had.
+/// A summary of one field's sampled values.
 #[derive(Clone, Copy, Debug, Default)]
 struct Values {
     has_nested: bool,
-    /// True if its numbers cannot all be epoch times of one unit.
+    /// True if the field's numbers cannot all be epoch times of the same unit.
     has_amounts: bool,
     unit: Option<Unit>,
 }
@@ -77,8 +77,9 @@ impl Samples {
 }
 
 impl Binder<'_> {
-    /// A key of GROUP BY is a single value, unless its expression can give an object or an array.
-    /// So a field that holds those is written `ARRAY[field][1]`, which a job reads in the same way.
+    /// Rewrites a field whose samples hold objects or arrays as `ARRAY[field][1]` in a grouped
+    /// SELECT. A GROUP BY key must be a scalar unless its expression can return an object or an
+    /// array, as this one can. A job reads the rewritten text in the same way.
     pub(super) fn group_by_nested(&mut self, select: &mut Select) {
         let whole = select
             .keys()
@@ -127,9 +128,10 @@ impl Binder<'_> {
             .for_each(rewrite);
     }
 
-    /// A job takes the field in `OVER (ORDER BY field)` for a time, unless it has a sign.
+    /// Adds a `+` sign in `OVER (ORDER BY field)` if the field's samples are not epoch times.
+    /// Without a sign, a job treats the field as a time.
     pub(super) fn order_by_amounts(&mut self, select: &Select) {
-        // With QUALIFY, the query is mostly a top-N, which takes any values.
+        // Skip queries with QUALIFY: they are usually a top-N, which can sort any values.
         let nodes = select.items().flat_map(|it| it.expr.nodes());
         let windows = nodes.chain(select.windows.iter().map(|it| &it.1));
         for window in windows
@@ -149,7 +151,7 @@ impl Binder<'_> {
         }
     }
 
-    /// `None` unless the expression is a sampled field.
+    /// The summary of a field's sampled values; `None` if the expression is not a sampled field.
     fn values_of(&self, field: &Expr) -> Option<Values> {
         let Binding::Input { column, .. } = field.binding() else {
             return None;

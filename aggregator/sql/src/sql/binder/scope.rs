@@ -1,8 +1,8 @@
 //! Finds the table of a column.
 //!
-//! SQL looks for a name in the tables of its own SELECT, and then in those of the SELECTs around
-//! it. A topic without a schema may have any field, so it ends that search, unless a sample of its
-//! records is at hand.
+//! SQL looks up a name in the tables of its own SELECT, and then in those of the enclosing SELECTs.
+//! A schemaless topic may have any field, so it ends the search, unless a sample of its records is
+//! available.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -29,7 +29,7 @@ pub(super) struct Scope {
     /// The columns of USING.
     pub merged: Vec<String>,
     pub has_joins: bool,
-    /// The values that the current subquery has taken from here, each with its number.
+    /// The outer values that the current subquery references in this scope, each with its number.
     pub captured: Vec<(usize, Expr)>,
 }
 
@@ -40,17 +40,17 @@ pub(super) struct Input {
     /// The name that the alias hides.
     pub name: String,
     pub columns: Rc<BTreeSet<String>>,
-    /// The columns whose declared type has no members.
+    /// The columns declared with a scalar type.
     pub scalars: Rc<BTreeSet<String>>,
-    /// The topics without a schema whose fields it has too. `None` if that may be any name.
+    /// The schemaless topics whose fields are also columns. `None` if any name may be a column.
     pub topics: Option<Vec<String>>,
-    /// See [`Binder::difference_in`], by column.
+    /// The result of [`Binder::difference_in`] for each column, by name.
     pub differences: BTreeMap<String, Range<usize>>,
-    /// The selected fields whose columns have another name, as `os` for `"$os"`, with that name.
+    /// Maps a selected field to its simplified column name, such as `"$os"` to `os`.
     pub simplified: BTreeMap<String, String>,
 }
 
-/// The evidence that a table has a column, from the strongest.
+/// How certain it is that a table has a column, from most to least certain.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Presence {
     Declared,
@@ -59,11 +59,11 @@ pub(super) enum Presence {
     Absent,
 }
 
-/// The place of a column among the scopes.
+/// The result of looking up a column: the level of its scope, and its table there.
 #[derive(Clone, Copy)]
 pub(super) struct Found {
     level: usize,
-    /// `None` unless exactly one table of that scope can have it.
+    /// The table's index in that scope; `None` unless exactly one table can have the column.
     input: Option<usize>,
     pub is_qualified: bool,
     pub presence: Presence,
@@ -78,7 +78,7 @@ impl Input {
         }
     }
 
-    /// The same table with these columns, unless there are none.
+    /// A table with exactly these columns, or `self` if `columns` is empty.
     pub fn renamed(self, columns: &[String]) -> Input {
         if columns.is_empty() {
             self
@@ -93,7 +93,7 @@ impl Input {
 }
 
 impl Binder<'_> {
-    /// Binds a name that is no alias.
+    /// Binds a name that is not an alias, to an input column or an outer value.
     pub(super) fn column(&mut self, expr: &mut Expr) {
         *expr = self.disambiguated(expr);
         let found = self.find(expr);
@@ -105,7 +105,8 @@ impl Binder<'_> {
             found.input.map(|at| &scope.inputs[at]),
             names[usize::from(found.is_qualified)],
         );
-        // The legacy planner takes such a field for the table, and stored state depends on that.
+        // Mark a field that is named like its table, except for the legacy planner: it reads the
+        // name as the table, and stored state depends on that.
         let is_field = !self.meaning.state_format.is_legacy()
             && !scope.has_joins
             && input.is_some_and(|it| it.alias == field || it.name == field);
@@ -132,7 +133,7 @@ impl Binder<'_> {
         });
     }
 
-    /// Makes an expression a value that the subquery takes from the SELECT at this level.
+    /// Binds an expression as an outer value that the subquery takes from the SELECT at `level`.
     pub(super) fn capture(&mut self, expr: &mut Expr, level: usize) {
         let captured = &mut self.scopes[level].captured;
         let number = match captured
@@ -152,7 +153,8 @@ impl Binder<'_> {
         expr.bind(Binding::Outer(number));
     }
 
-    /// An aggregate of outer columns alone belongs to the outer query.
+    /// If `expr` is an aggregate of outer columns only, returns the level of the query it belongs
+    /// to.
     pub(super) fn level_of_outer_aggregate(&self, expr: &Expr) -> Option<usize> {
         let is_possible = self.scopes.len() > 1 && !self.meaning.state_format.is_legacy();
         (is_possible && expr.is_aggregate() && !expr.has_subquery()).then_some(())?;
@@ -193,7 +195,7 @@ impl Binder<'_> {
                 ..unknown
             };
         }
-        // The legacy planner finds outer columns only by their tables.
+        // The legacy planner resolves outer columns only if they are qualified by their table.
         let outermost = if self.meaning.state_format.is_legacy() {
             level
         } else {
@@ -219,7 +221,7 @@ impl Binder<'_> {
         found.unwrap_or(unknown)
     }
 
-    /// The level and the number of the table that a name before a dot stands for.
+    /// Resolves the name before a dot to a table, and returns its scope level and its index there.
     fn table_named(&self, name: &str, column: &Expr) -> Option<(usize, usize)> {
         for (level, scope) in self.scopes.iter().enumerate().rev() {
             if let Some(input) = scope.inputs.iter().position(|it| it.alias == name) {
@@ -233,7 +235,8 @@ impl Binder<'_> {
                 break;
             }
         }
-        // Stored queries name the only table beside its alias, so only a known field hides it.
+        // Stored queries may refer to their only table by name even if it has an alias. Accept
+        // that, unless a known field has the same name.
         let only = self
             .scopes
             .last()
@@ -258,7 +261,7 @@ impl Binder<'_> {
         }
     }
 
-    /// The fields of a table's topics. `None` unless each has a sample.
+    /// The sampled fields of a table's topics. `None` unless every topic has a sample.
     pub(super) fn sampled(&self, input: &Input) -> Option<Vec<&String>> {
         let samples = input
             .topics
@@ -274,8 +277,8 @@ impl Binder<'_> {
         )
     }
 
-    /// Spells a column so that it has the same meaning without samples, and in the letter case
-    /// of its table.
+    /// Rewrites a column so that it resolves in the same way without samples, and has the letter
+    /// case used in its table.
     pub(super) fn disambiguated(&mut self, written: &Expr) -> Expr {
         if self.find(written).presence == Presence::Possible {
             let inputs = self.scopes.iter().flat_map(|it| &it.inputs);
@@ -316,7 +319,8 @@ impl Binder<'_> {
         column
     }
 
-    /// A field that a subquery selects also goes by its own name; see [`Input::simplified`].
+    /// Rewrites the original name of a field that a subquery selects to its column name; see
+    /// [`Input::simplified`].
     fn simplified(&self, column: &Expr) -> Option<Expr> {
         let found = self.find(column);
         (found.presence == Presence::Absent && self.meaning.state_format.binds_names())
@@ -341,7 +345,7 @@ impl Binder<'_> {
         })
     }
 
-    /// A name without quotes that no table has stands for the only one that differs in case.
+    /// Rewrites an unknown, unquoted name to the only known name that differs from it just in case.
     fn in_other_case(&mut self, column: &Expr) -> Option<Expr> {
         let found = self.find(column);
         let is_free = found.presence == Presence::Absent && self.meaning.state_format.binds_names();
@@ -378,7 +382,7 @@ impl Binder<'_> {
         )
     }
 
-    /// Notes that a name has another meaning, because no topic of the SELECT seems to have it.
+    /// Records that a name was resolved to something else, because no topic's sample has it.
     pub(super) fn note_substitute(&mut self, name: &str) {
         for topic in self
             .scopes

@@ -1,4 +1,4 @@
-//! Writes out `ORDER BY ALL` and `DISTINCT ON`, before the names in them are bound.
+//! Expands `ORDER BY ALL` and `DISTINCT ON`, before the names in them are bound.
 //!
 //! `DISTINCT ON (k) … ORDER BY k, t` becomes `QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY t)
 //! = 1`.
@@ -9,11 +9,12 @@ use streamgauge_logical_plan::syntax::{Binding, Expr, Refusal, Select, Word};
 use super::Binder;
 use super::scope::Presence;
 
-/// The most nodes that the keys of DISTINCT ON may add to a SELECT.
+/// The maximum number of syntax nodes that expanding DISTINCT ON may add to a SELECT.
 const ADDED_NODES_MAX: usize = 10_000;
 
 impl Binder<'_> {
-    /// `is_shown` says that ORDER BY sorts the results of an ad hoc query.
+    /// Expands `ORDER BY ALL` and `DISTINCT ON`. `is_shown` is true if ORDER BY sorts the results
+    /// of an ad hoc query.
     pub(super) fn expand_shorthands(
         &self,
         select: &mut Select,
@@ -28,7 +29,7 @@ impl Binder<'_> {
                 (1..=select.selected.len()).map(|it| key.with_operand(key.word().number(it)));
             select.tail.order_by = match select.star() {
                 None => positions.collect(),
-                // Only the plan has the columns of `*`.
+                // Defer the expansion, because the columns of `*` are known only from the plan.
                 Some(_) if is_shown => {
                     let mut all = key.operand().clone();
                     all.bind(Binding::AllOutputs);
@@ -42,7 +43,8 @@ impl Binder<'_> {
             };
         }
         if let Some((word, keys)) = &select.distinct_on {
-            // A job stores the outer values of a subquery in text order, with these last.
+            // A job stores a subquery's outer values in text order. Use a span that sorts these
+            // last.
             let is_stored = self.samples.is_none() && self.scopes.len() > 1;
             select.qualify = Some(first_of_each(keys, select, word)?.replaced(|it| {
                 (is_stored && it.is_column() && self.is_outer(it))
@@ -78,7 +80,7 @@ fn first_of_each(keys: &[Expr], select: &Select, word: &Word) -> Result<Expr, Re
     let mut order = Vec::new();
     for key in &select.tail.order_by {
         let value = expression(key.operand())?;
-        // A key of the partition orders nothing, and would hide a deduplication by time.
+        // Skip partition keys: they order nothing, and would hide a deduplication by time.
         if !keys.iter().any(|known| known.is_spelled_as(&value)) {
             order.push(key.with_operand(value));
         }
@@ -90,7 +92,7 @@ fn first_of_each(keys: &[Expr], select: &Select, word: &Word) -> Result<Expr, Re
     Ok(word.infix("=", &[number, word.number(1)]))
 }
 
-/// The expression that a key stands for, if it is a position or an alias.
+/// Resolves a key that is a position or an alias to its SELECT expression; otherwise returns it.
 fn selected_by<'s>(key: &'s Expr, select: &'s Select) -> Result<&'s Expr, Refusal> {
     let Some(number) = key.number() else {
         let item = select

@@ -121,8 +121,8 @@ impl Binder<'_> {
         })
     }
 
-    /// Binds an expression that sees one table and nothing else. A variable of a pattern stands in
-    /// the place of that table, so `A.t.x` begins with the field `t`.
+    /// Binds an expression with only `input` in scope. A pattern variable takes the place of the
+    /// table name, so the path in `A.t.x` begins with the field `t`.
     fn over_records(&mut self, expr: &mut Expr, input: &Input, variables: &[&str]) {
         let alone = Scope {
             inputs: vec![input.clone()],
@@ -145,8 +145,9 @@ impl Binder<'_> {
         self.scopes = around;
     }
 
-    /// Finds the fields of a star whose names are ambiguous. Otherwise each row would number them
-    /// by itself, and a NULL would move the next table's value into its place.
+    /// Finds the fields of a `*` whose names are ambiguous, and makes them explicit columns.
+    /// Otherwise each row would number duplicate names separately, and a NULL would shift the next
+    /// table's value into its place.
     pub(super) fn find_shared_fields(&mut self, select: &mut Select) {
         let Some(scope) = self.scopes.last().filter(|it| it.has_joins) else {
             return;
@@ -207,7 +208,7 @@ impl Binder<'_> {
                 .filter(|it| self.presence(it, name) <= Presence::Sampled);
             !scope.merged.contains(name) && (named.contains(name) || owners.count() > 1)
         };
-        // The other fields become columns too, so that all keep their order.
+        // If any field is ambiguous, make the others columns too, so that all keep their order.
         let sampled = Vec::from_iter(starred.iter().filter_map(|it| self.sampled(it)).flatten());
         let takes_all = sampled.len() <= COLUMNS_MAX / 2 && sampled.iter().any(is_shared);
         let is_taken =
@@ -236,7 +237,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Lets a field keep its own name where the simplified one is that of another column.
+    /// Keeps a field's original name where its simplified name would clash with another column.
     pub(super) fn keep_distinct_names(&self, select: &mut Select) {
         let mut counts = BTreeMap::<_, usize>::new();
         select
@@ -256,7 +257,7 @@ impl Binder<'_> {
         }
     }
 
-    /// The columns of a SELECT over these tables.
+    /// Derives the result columns of a SELECT over `inputs`.
     pub(super) fn result_of(&self, select: &Select, inputs: &[Input]) -> Result<Input, Refusal> {
         let mut result = Input::closed(select.items().map(Item::name));
         result.simplified.extend(
@@ -264,7 +265,7 @@ impl Binder<'_> {
                 .items()
                 .filter_map(|it| Some((it.simplified_field()?, it.name()))),
         );
-        // A name that the stars repeat gets a number.
+        // A column name that `*` yields more than once gets a numeric suffix.
         let mut seen = BTreeSet::new();
         let is_merged = |name: &String| {
             select
@@ -324,7 +325,7 @@ impl Binder<'_> {
                 if inputs.len() == 1 {
                     result.simplified.extend(input.simplified.clone());
                 }
-                // A sample would still have the excluded names.
+                // Drop the topics if columns are excluded, since a sample would still have them.
                 let topics = input
                     .topics
                     .clone()
@@ -340,7 +341,7 @@ impl Binder<'_> {
     }
 }
 
-/// Refuses `a.price` for `A.price`. As a field it would be NULL, and nobody would notice.
+/// Rejects `a.price` written for the variable in `A.price`. As a field it would silently be NULL.
 fn check_case(column: &Expr, variables: &[&str]) -> Result<(), Refusal> {
     if let [name, _, ..] = column.names()[usize::from(column.is_qualified())..]
         && !variables.contains(&name)

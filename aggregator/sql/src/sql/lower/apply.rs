@@ -1,4 +1,5 @@
-//! Replaces the calls that stand for subqueries by joins, in which a row has at most one partner.
+//! Rewrites subqueries, which appear as placeholder calls, into joins in which each outer row has
+//! at most one match, its *partner*.
 //!
 //! | Subquery | Right input, for each outer row | Value |
 //! |---|---|---|
@@ -8,8 +9,8 @@
 //! | an aggregate | the aggregates | computed after the join |
 //! | other scalars | a value, and the number of rows | the value, or an error |
 //!
-//! They are left joins, except for a conjunct of a filter that is not true without a partner. The
-//! joined columns begin with `$`, so `*` omits them.
+//! The joins are left joins, except for a filter conjunct that cannot be true without a match. The
+//! names of the joined columns begin with `$`, so `*` omits them.
 
 use streamgauge_common::expr::BinaryOperator::{self, And, Eq, Gt, GtEq, Lt, LtEq, Or};
 use streamgauge_logical_plan::declaration::{JoinKind, Text};
@@ -23,10 +24,10 @@ use super::query::rename;
 use super::subquery::{LoweredSubquery, Test};
 use super::{Lowering, outer_names};
 
-/// A call, with the rows of its subquery.
+/// One use of a subquery in an expression, with the subquery's relation.
 struct Call {
     test: Test,
-    /// A projection to [`Call::columns`], or a union of such.
+    /// A projection to [`Call::columns`], or a union of such projections.
     rows: Relation,
     columns: Vec<Scalar>,
     /// The left side of IN or ANY.
@@ -35,24 +36,24 @@ struct Call {
     place: Text,
 }
 
-/// The right input of a join.
+/// The right input of the join that replaces a subquery, with the join conditions.
 struct Partner {
     rows: Relation,
     on: Vec<Scalar>,
-    /// The values that were asked of it.
+    /// References to the values that the input computes for the outer query.
     columns: Vec<Scalar>,
 }
 
-/// How a partner is made of the rows that an outer row has.
+/// How the subquery's rows for one outer row are reduced to a single match.
 enum Reduction {
-    /// There is at most one.
+    /// No reduction is needed, because there is at most one row.
     None,
     Distinct,
     Aggregation,
 }
 
 impl Lowering<'_> {
-    /// Joins the subqueries that the operators of a relation call.
+    /// Replaces all subqueries in a relation's operators with joins.
     pub(super) fn apply_subqueries(&mut self, mut relation: Relation) -> Result<Relation, Refusal> {
         if !self.subqueries.all.is_empty() {
             self.apply_in(&mut relation)?;
@@ -60,7 +61,7 @@ impl Lowering<'_> {
         Ok(relation)
     }
 
-    /// Returns true if the relation has got a join.
+    /// Replaces the subqueries in `relation` and its inputs. Returns true if a join was added.
     fn apply_in(&mut self, relation: &mut Relation) -> Result<bool, Refusal> {
         let mut is_joined = false;
         for input in &mut relation.inputs {
@@ -125,7 +126,7 @@ impl Lowering<'_> {
         above.iter().try_for_each(|it| self.restrict(relation, it))
     }
 
-    /// Keeps the rows for which a conjunct is true.
+    /// Filters `outer` by a conjunct with subqueries, using an inner join where possible.
     fn restrict(&mut self, outer: &mut Relation, condition: &Scalar) -> Result<(), Refusal> {
         let test = |expression: &Scalar| {
             let subquery = self.subqueries.all.get(expression.subquery()?.0)?;
@@ -162,7 +163,7 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    /// Joins the subqueries of an expression, and returns it over the joined rows.
+    /// Joins an expression's subqueries to `outer`, and rewrites it to read the joined columns.
     fn evaluated(&mut self, outer: &mut Relation, expression: &Scalar) -> Result<Scalar, Refusal> {
         expression.with_subqueries(&mut |written| {
             let number = written.subquery().map_or(usize::MAX, |(number, _)| number);
@@ -191,7 +192,7 @@ impl Lowering<'_> {
         })
     }
 
-    /// Joins the subqueries in the arguments of a call, and names the columns of its own.
+    /// Builds a `Call`: joins any subqueries in its arguments, and names the subquery's columns.
     fn call(&mut self, outer: &mut Relation, written: &Scalar) -> Result<Call, Refusal> {
         let found = written.subquery().and_then(|(number, arguments)| {
             let subquery = self.subqueries.all.get(number)?.clone();
@@ -237,7 +238,8 @@ impl Lowering<'_> {
         })
     }
 
-    /// The inputs that a call needs, and its value after left joins with them.
+    /// Returns the inputs to left-join for a call, and the expression for its value after the
+    /// joins.
     fn value(&mut self, outer: &Relation, call: &Call) -> Result<(Vec<Partner>, Scalar), Refusal> {
         let (operator, is_filter) = match &call.test {
             Test::Value => return self.single_value(outer, call).map(|it| (vec![it.0], it.1)),
@@ -259,7 +261,7 @@ impl Lowering<'_> {
                 return Ok((vec![members], is_true));
             }
             let (nulls, is_false) = self.nulls(outer, call)?;
-            // The join that may have a single key takes the rows while they are in order.
+            // Join `nulls` first: it may have a single key, and so gets the rows while in order.
             (vec![nulls, members], is_true, is_false)
         };
         let truth = Scalar::truth(&call.place);
@@ -267,7 +269,8 @@ impl Lowering<'_> {
         Ok((partners, Scalar::first_where(&call.place, &branches)))
     }
 
-    /// The distinct rows of the subquery, joined on the operand.
+    /// Builds the join input for IN or EXISTS: the subquery's distinct rows, matched on the
+    /// operand.
     fn members(&mut self, outer: &Relation, call: &Call) -> Result<Partner, Refusal> {
         let (correlation, rows) = call.decorrelated(outer)?;
         let values = call.columns.clone();
@@ -277,11 +280,12 @@ impl Lowering<'_> {
         Ok(members)
     }
 
-    /// The input that tells if IN without a match is FALSE or NULL, and the condition for FALSE.
+    /// Builds the join input that determines whether an unmatched IN is FALSE or NULL. Also returns
+    /// the condition for FALSE.
     fn nulls(&mut self, outer: &Relation, call: &Call) -> Result<(Partner, Scalar), Refusal> {
         let place = &call.place;
         if let ([value], [column]) = (&call.operand[..], &call.columns[..]) {
-            // Over distinct flags, the aggregate is revised at most twice, and with it the join.
+            // Aggregate distinct flags, so that the aggregate and the join change at most twice.
             let (correlation, rows) = call.decorrelated(outer)?;
             let flag = NamedScalar::new("$null", null_flag(column));
             let flags = rows.distinct_rows([vec![flag], correlation.keys()].concat(), place);
@@ -290,7 +294,7 @@ impl Lowering<'_> {
             let is_false = is_never_unknown(&summary, value);
             return Ok((summary, is_false));
         }
-        // A row may match if no pair of values differs. One of the two rows then has a NULL.
+        // A row makes IN unknown if no pair of values differs, and it or the operand has a NULL.
         let mut parameters = call.parameters.clone();
         let (mut may_match, mut values) = (Vec::new(), Vec::new());
         for (value, column) in call.operand.iter().zip(&call.columns) {
@@ -326,7 +330,8 @@ impl Lowering<'_> {
         Ok((candidates, is_false))
     }
 
-    /// For a comparison other than `=`: the input, and the condition that it holds for some row.
+    /// For ANY with a comparison other than `=`: returns the join input with the subquery's extreme
+    /// values, and the condition that the comparison holds for some row.
     fn extremes(
         &mut self,
         outer: &Relation,
@@ -352,7 +357,7 @@ impl Lowering<'_> {
         Ok((summary, is_true))
     }
 
-    /// The input and the value of a scalar subquery.
+    /// Returns the join input and the value expression for a scalar subquery.
     fn single_value(
         &mut self,
         outer: &Relation,
@@ -376,8 +381,9 @@ impl Lowering<'_> {
         Ok((partner, value))
     }
 
-    /// For an expression over aggregates without groups. It is computed after the join, so that it
-    /// is also right for an outer row without input, for which a count is 0.
+    /// Like `single_value`, for an expression over aggregates without GROUP BY; otherwise `None`.
+    /// The expression is computed after the join, so that it is also correct for an outer row
+    /// without matching rows, where a count is 0.
     fn aggregates(
         &mut self,
         outer: &Relation,
@@ -411,7 +417,8 @@ impl Lowering<'_> {
         Ok(value.map(|value| (partner, value)))
     }
 
-    /// Computes values from the rows of each key, under names that the outer query does not have.
+    /// Builds a join input that computes `values` for each correlation key, under column names that
+    /// the outer query does not use.
     fn partner(
         &mut self,
         correlation: &Correlation,
@@ -460,7 +467,7 @@ impl Lowering<'_> {
         place: &Text,
     ) -> Result<(), Refusal> {
         outer.add_join(partner.rows, kind, &partner.on, place);
-        // No row is late in a query that ends, so windows can go by the time of the outer row.
+        // No row is late in a bounded query, so windows can use the outer row's time.
         if let Operator::Join(join) = &mut outer.operator {
             join.time_of = self.is_bounded.then_some(0);
         }
@@ -503,13 +510,13 @@ fn parameters(subquery: &LoweredSubquery, values: Vec<Scalar>) -> Vec<NamedScala
     Vec::from_iter(pairs.map(|(name, value)| NamedScalar::new(name, value)))
 }
 
-/// The conjuncts that have subqueries, and the others.
+/// Splits a condition into the conjuncts with subqueries and those without.
 fn divided(condition: &Scalar) -> (Vec<Scalar>, Vec<Scalar>) {
     let conjuncts = condition.conjuncts().into_iter();
     conjuncts.partition(Scalar::has_subqueries)
 }
 
-/// The input of a join that has all the columns of a call's arguments.
+/// The join side that has all columns in a call's arguments; `None` if they span both sides.
 fn side_of(join: &Relation, call: &Scalar) -> Option<usize> {
     let (width, mut inputs) = (join.inputs.first()?.scope().len(), Vec::new());
     for argument in call.subquery()?.1 {
@@ -519,7 +526,7 @@ fn side_of(join: &Relation, call: &Scalar) -> Option<usize> {
     (of_right == 0 || of_right == inputs.len()).then_some(of_right.min(1))
 }
 
-/// 1 for NULL, and otherwise 0.
+/// An expression that is 1 if `value` is NULL, and otherwise 0.
 fn null_flag(value: &Scalar) -> Scalar {
     let branches = [
         (value.is_null(), Scalar::number(value, 1)),

@@ -1,8 +1,8 @@
-//! Lowers ASOF JOIN: each left row meets the nearest right row of its key that satisfies one
-//! inequality.
+//! Lowers ASOF JOIN, which matches each left row with the nearest right row of the same key that
+//! satisfies one inequality.
 //!
-//! A query that ends sorts the right rows and searches them. A job can only look back in time, and
-//! does so by a temporal join with the latest row of each key.
+//! A bounded query sorts the right rows and searches them. A job can only look back in time, which
+//! it does by a temporal join with the latest row of each key.
 
 use streamgauge_common::expr::BinaryOperator;
 use streamgauge_logical_plan::logical::{
@@ -14,7 +14,7 @@ use streamgauge_logical_plan::syntax::{Expr, JoinClause, Refusal};
 use super::Lowering;
 use super::condition::COMPARISONS;
 
-/// A part of the condition, with the expression over the left side first.
+/// One comparison of the join condition, with the left input's expression first.
 struct Comparison {
     left: Scalar,
     operator: BinaryOperator,
@@ -22,7 +22,8 @@ struct Comparison {
 }
 
 impl Lowering<'_> {
-    /// `parts` are the conjuncts of MATCH_CONDITION and ON, and then the equalities of USING.
+    /// Lowers an ASOF JOIN. `parts` holds the conjuncts of MATCH_CONDITION and ON, followed by the
+    /// equalities of USING.
     pub fn asof_join(
         &self,
         left: Relation,
@@ -40,7 +41,7 @@ impl Lowering<'_> {
         let mut both = self.pair([left, right], clause, JoinBound::Nearest, None);
         let all = parts.iter().map(|part| comparison(part, &both, self));
         let mut all = all.collect::<Result<Vec<_>, _>>()?;
-        // Without MATCH_CONDITION, the last column of USING is the one to look back by.
+        // Without MATCH_CONDITION, the last column of USING is the inequality, with `>=`.
         let is_implied = !clause.using.is_empty() && clause.match_condition.is_none();
         if let Some(last) = all.last_mut().filter(|_| is_implied) {
             last.operator = BinaryOperator::GtEq;
@@ -118,7 +119,8 @@ fn comparison(
     })
 }
 
-/// Gives both sides of a join their times, and makes each right row a version of its key.
+/// Prepares a temporal join: sets each side's event time from `nearest`, and makes each right row a
+/// version of its key.
 fn versioned(
     mut join: Relation,
     keys: &[Comparison],

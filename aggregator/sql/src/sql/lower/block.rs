@@ -1,10 +1,10 @@
-//! Lowers one SELECT, in the order of SQL:
+//! Lowers one SELECT, in SQL's order of evaluation:
 //!
 //! ```text
 //! FROM, WHERE -> GROUP BY, HAVING -> OVER, QUALIFY -> DISTINCT -> ORDER BY, LIMIT -> SELECT
 //! ```
 //!
-//! Each step rewrites the expressions of the later ones, so that they read its columns.
+//! Each step rewrites the expressions of the later steps to read its output columns.
 
 use streamgauge_logical_plan::expression::EXPRESSION_TOKENS_MAX;
 use streamgauge_logical_plan::logical::{
@@ -23,7 +23,7 @@ use super::query::Target;
 use super::sources::Spelling;
 use super::star::free_name;
 
-/// The most nodes that aliases add to an expression, and the longest chain of aliases.
+/// Limits on alias expansion: the nodes added to one expression, and the depth of an alias chain.
 const ADDED_NODES_MAX: usize = 10_000;
 const ALIASES_DEEP_MAX: usize = 50;
 
@@ -56,7 +56,7 @@ impl Lowering<'_> {
         self.spell_clauses(select, spelling, &relation)?;
         if select.is_aggregated() {
             let mut grouped = Grouped::read(select, function, &relation, self)?;
-            // Below a join, the table function has asked for its time already.
+            // With a join, the table function has already set the event time.
             if let Some(window) = grouped
                 .window
                 .as_ref()
@@ -90,7 +90,7 @@ impl Lowering<'_> {
         target.named(self.finish(relation, select, spelling, names)?)
     }
 
-    /// Gives the clauses after WHERE the names that their columns have in the relation.
+    /// Rewrites the columns in the clauses after WHERE to their names in the input relation.
     fn spell_clauses(
         &self,
         select: &mut Select,
@@ -127,7 +127,7 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    /// After DISTINCT, ORDER BY can read only the columns of SELECT.
+    /// Binds ORDER BY to the output columns of SELECT, the only ones available after DISTINCT.
     fn order_by_outputs(&self, select: &mut Select) {
         let items = Vec::from_iter(select.items().cloned());
         for key in &mut select.tail.order_by {
@@ -153,14 +153,14 @@ impl Lowering<'_> {
         }
     }
 
-    /// Writes out the aliases in SELECT and in the clauses after it.
+    /// Expands the aliases in SELECT and in the clauses evaluated after it.
     fn expand_outputs(&self, select: &mut Select) -> Result<(), Refusal> {
         let items = Vec::from_iter(select.items().cloned());
         expand_all(select.outputs_mut(), &items, true)
     }
 
-    /// The table function in FROM, if the aggregation forms its windows. It then keeps each row
-    /// once. The aggregation of a flat query always does.
+    /// The window table function in FROM, if the aggregation can assign the windows itself, and so
+    /// keep each row only once. That is always the case in a flat query.
     fn aggregated_function(
         &self,
         select: &Select,
@@ -181,7 +181,8 @@ impl Lowering<'_> {
         (self.is_flat || self.groups_by_windows(select, spelling)).then_some(function)
     }
 
-    /// True if GROUP BY has the windows of the only table, and no row needs to know its own.
+    /// True if GROUP BY has the window bounds of the only table, and no per-row expression reads
+    /// them.
     fn groups_by_windows(&self, select: &Select, spelling: &Spelling<'_>) -> bool {
         let by = Vec::from_iter(
             select
@@ -209,7 +210,7 @@ impl Lowering<'_> {
             && !has_subquery
     }
 
-    /// Lowers everything after HAVING. `names` are those of the items.
+    /// Lowers everything after HAVING. `names` holds the names of the SELECT items.
     fn finish(
         &self,
         mut relation: Relation,
@@ -252,13 +253,13 @@ impl Lowering<'_> {
             .then(Operator::Project(project), &place))
     }
 
-    /// Applies a condition. Where it bounds a rank, the rank keeps no other rows.
+    /// Adds a filter for a condition. If it bounds a rank, the rank gets that bound as its limit.
     pub fn filtered(&self, mut relation: Relation, condition: Option<&Expr>) -> Relation {
         self.limit_ranks(&mut relation, &conjuncts(condition));
         relation.filtered(condition.map(|it| self.scalar(it)))
     }
 
-    /// Gives ranks the limits that follow from these conditions.
+    /// Sets the limits of ranks from conditions on their rank columns, such as `rank <= 10`.
     pub(super) fn limit_ranks(&self, relation: &mut Relation, conditions: &[Expr]) {
         let count = |number: &Expr| {
             self.without_parentheses(number)
@@ -321,7 +322,7 @@ pub(super) fn expanded(expr: &Expr, items: &[Item], is_final: bool) -> Result<Ex
     Err(too_many_aliases(&expr))
 }
 
-/// Like [`expanded`], with one bound for several expressions.
+/// Applies [`expanded`] to several expressions, with a shared limit on the added nodes.
 pub(super) fn expand_all<'e>(
     all: impl IntoIterator<Item = &'e mut Expr>,
     items: &[Item],

@@ -1,4 +1,4 @@
-//! Takes a condition apart, and finds the bounds on time in that of a join.
+//! Splits conditions into conjuncts, and finds the time bounds in a join condition.
 
 use streamgauge_logical_plan::syntax::{Expr, REACH_MS_MAX, Refusal};
 
@@ -6,7 +6,7 @@ use super::Lowering;
 
 pub(super) const COMPARISONS: [&str; 5] = ["<", "<=", ">", ">=", "="];
 
-/// The parts of a condition that AND connects. Only an OR keeps its parentheses.
+/// Splits a condition at AND. Only an OR keeps its parentheses.
 pub(crate) fn conjuncts(condition: Option<&Expr>) -> Vec<Expr> {
     let Some(condition) = condition else {
         return Vec::new();
@@ -49,20 +49,20 @@ pub(super) struct TimeRange<'e> {
     pub rest: Option<Expr>,
 }
 
-/// Says that `low + gap_ms <= high`, if the two columns are times.
+/// A comparison that means `low + gap_ms <= high`, provided that both columns are times.
 struct Bound<'e> {
     low: &'e Expr,
     high: &'e Expr,
     gap_ms: i64,
     is_strict: bool,
-    /// True if an INTERVAL shows that they are.
+    /// True if the comparison has an INTERVAL, which shows that the columns are times.
     has_interval: bool,
-    /// The same as a condition of its own.
+    /// The bound as a standalone condition.
     condition: Expr,
 }
 
 impl Lowering<'_> {
-    /// `None` unless the parts have a lower and an upper bound.
+    /// Extracts the time range from a join's conjuncts. `None` unless both ends are bounded.
     pub(super) fn time_range<'e>(
         &self,
         parts: &'e [Expr],
@@ -112,7 +112,7 @@ impl Lowering<'_> {
         })
     }
 
-    /// Reads a comparison of columns, which intervals may shift. Empty for any other condition.
+    /// Parses a comparison of columns, optionally shifted by intervals. Empty for other conditions.
     fn bounds<'e>(&self, condition: &'e Expr) -> Result<Vec<Bound<'e>>, Refusal> {
         let pairs = match (condition.operator(), &condition.operands()[..]) {
             ("<" | "<=", &[low, high]) | (">" | ">=", &[high, low]) => vec![(low, high)],

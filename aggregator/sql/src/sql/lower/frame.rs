@@ -6,11 +6,11 @@ use streamgauge_logical_plan::syntax::{Expr, FrameBound, FrameClause, Refusal, W
 
 use super::Lowering;
 
-/// The most rows that a frame, LAG or LEAD reaches on a stream.
+/// The maximum row offset of a frame bound, LAG or LEAD on a stream.
 const STREAM_ROWS_MAX: i64 = 1_000_000;
 
 impl Lowering<'_> {
-    /// On a stream, refuses the frames that are not [trailing](Frame::trailing).
+    /// Lowers a frame clause. On a stream, the frame must be [trailing](Frame::trailing).
     pub fn frame(&self, clause: &FrameClause) -> Result<Frame, Refusal> {
         let FrameClause {
             word, exclusion, ..
@@ -61,7 +61,7 @@ impl Lowering<'_> {
         }))
     }
 
-    /// The number or the interval in a bound of RANGE.
+    /// Parses the offset of a RANGE bound, which is a non-negative number or interval.
     fn distance(&self, distance: &Expr, side: &Word) -> Result<Offset, Refusal> {
         let offset = match (
             Decimal::parse_lenient(&distance.text().text),
@@ -70,7 +70,7 @@ impl Lowering<'_> {
             (Ok(number), _) => (number.mantissa() >= 0).then_some(Offset::Number(number)),
             (_, Some(months)) => (months >= 0).then_some(Offset::Months(months)),
             _ => match distance.interval_ms()? {
-                // Stored jobs of the legacy planner may have such a bound.
+                // Stored jobs of the legacy planner may have a negative interval; treat it as 0.
                 ..0 => self.is_legacy().then_some(Offset::Milliseconds(0)),
                 ms => Some(Offset::Milliseconds(ms)),
             },

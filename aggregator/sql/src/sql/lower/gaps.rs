@@ -1,9 +1,9 @@
-//! Gap filling, in the spelling of TimescaleDB: `time_bucket_gapfill` in GROUP BY, with `locf` and
+//! Gap filling in TimescaleDB's syntax: `time_bucket_gapfill` in GROUP BY, with `locf` and
 //! `interpolate` around aggregates.
 //!
-//! In a query that ends, the SELECT is lowered with `time_bucket` and window functions in their
-//! place, and a [`Fill`] is put above its aggregation. A job gets a tumbling window with
-//! `empty: zero`, if that gives the same values.
+//! In a bounded query, these calls are rewritten to `time_bucket` and window functions, and a
+//! [`Fill`] is inserted above the aggregation. A job uses a tumbling window with `empty: zero`
+//! instead, provided that this gives the same values.
 
 use streamgauge_logical_plan::logical::{
     Fill, FillBound, FillSide, NamedScalar, Operator, Relation, Scalar, SortKey,
@@ -15,7 +15,8 @@ use super::condition::conjuncts;
 use super::over::INTERPOLATE;
 use super::query::Target;
 
-/// Stands for the groups and the bucket in the window of those, until both have their names.
+/// A placeholder column in the OVER clause of a rewritten `locf` or `interpolate`. It is replaced
+/// by the group keys and the bucket once the aggregation has named them.
 const SERIES: &str = "$series";
 const DAY_MS: i64 = 86_400_000;
 
@@ -30,7 +31,7 @@ struct Gapfill {
 }
 
 impl Lowering<'_> {
-    /// `None` if the SELECT fills no gaps.
+    /// Lowers a SELECT that uses gap filling. Returns `None` if the SELECT does not use it.
     pub(super) fn with_gaps_filled(
         &mut self,
         select: &mut Select,
@@ -95,7 +96,7 @@ impl Lowering<'_> {
         Ok(Some(relation))
     }
 
-    /// Refuses what `empty: zero` would give other values for.
+    /// Rejects gap filling that a job cannot reproduce with an `empty: zero` window.
     fn check_in_job(
         &self,
         select: &Select,
@@ -106,7 +107,7 @@ impl Lowering<'_> {
         let refuse = |place: &Word, construct: &str, remedy: &str| {
             self.require_bounded(&place.place(), construct, remedy)
         };
-        // A flat query has no place for the setting, so that attempt must fail.
+        // A flat query cannot hold the `empty: zero` setting, so flat planning must fail too.
         if self.is_flat || self.is_followed {
             let refusal = name.refuse("gaps are not filled with --follow");
             return Err(refusal.suggest("write time_bucket, or keep the query as a job"));
@@ -214,8 +215,9 @@ impl Gapfill {
         )
     }
 
-    /// Replaces the calls of gap filling, in a job by the function `of_window`. `locf(x)` becomes
-    /// `LAST_VALUE(CASE WHEN COUNT(*) > 0 THEN x END) OVER (…)`, since a gap's count is not NULL.
+    /// Rewrites the gap-filling calls in `expr`. In a job, `time_bucket_gapfill` becomes the
+    /// function `of_window`. In a bounded query, `locf(x)` becomes `LAST_VALUE(CASE WHEN COUNT(*) >
+    /// 0 THEN x END) OVER (…)`, since a gap's count is not NULL.
     fn rewritten(
         &self,
         expr: &Expr,
@@ -262,8 +264,9 @@ impl Gapfill {
         })
     }
 
-    /// Puts a [`Fill`] above the aggregation whose key is a call at one of `places`. Gives the
-    /// functions above it their window, and returns that.
+    /// Inserts a [`Fill`] above the aggregation whose key is a call at one of `places`. The window
+    /// functions above it are partitioned by the other keys and ordered by the bucket. Returns
+    /// those keys and the bucket.
     fn insert(
         &self,
         relation: &mut Relation,
@@ -314,7 +317,8 @@ impl Gapfill {
         Some((groups, bucket))
     }
 
-    /// The start and the finish. Where the call has none, WHERE may compare the time with one.
+    /// The bounds of the time range to fill. If the call omits `start` or `finish`, it is taken
+    /// from comparisons of the time with a constant in WHERE.
     fn bounds(&self, predicate: Option<&Expr>, lowering: &Lowering<'_>) -> Vec<FillBound> {
         let written = [
             (FillSide::From, &self.start),
@@ -337,7 +341,7 @@ impl Gapfill {
             });
         let all = written.chain(compared.map(|(side, time)| (side, time, false)));
         Vec::from_iter(all.map(|(side, time, is_written)| {
-            // A text is cast, so that it is read in the query's time zone.
+            // Cast a string literal, so that it is parsed in the query's time zone.
             let cast = time.word().node(
                 Kind::Call,
                 "CAST ( ? AS TIMESTAMP )",

@@ -1,5 +1,5 @@
-//! Lowers the tables that a query makes itself: VALUES, series, UNNEST without a table before it,
-//! and the one row of a SELECT without FROM. See `logical/constants.rs`.
+//! Lowers tables that are not read from a topic: VALUES, series, UNNEST as the first table, and the
+//! single row of a SELECT without FROM. See `logical/constants.rs`.
 
 use streamgauge_common::expr::BinaryOperator;
 use streamgauge_logical_plan::declaration::{COLUMNS_MAX, Text};
@@ -12,8 +12,8 @@ use super::Lowering;
 use super::query::Target;
 use super::window::check_step;
 
-/// A query that ends joins more constant rows than this by their keys, which is faster than
-/// trying each of them.
+/// The most constant rows that a bounded query joins by testing each row. Above this, a join by key
+/// is faster.
 const LISTED_ROWS_MAX: usize = 32;
 
 impl Lowering<'_> {
@@ -58,7 +58,7 @@ impl Lowering<'_> {
         Ok(Relation::one_row(self.has_types, place))
     }
 
-    /// `before` is the word that leads to the table.
+    /// Lowers UNNEST as the first table in FROM. Errors point at `before`, the preceding word.
     pub fn elements(
         &self,
         unnest: &UnnestClause,
@@ -76,8 +76,8 @@ impl Lowering<'_> {
         ))
     }
 
-    /// `generate_series(start, stop[, step])`, or `range`, which leaves out `stop`. With an
-    /// interval as the step, the series counts the milliseconds after `start`.
+    /// Lowers `generate_series(start, stop[, step])`, or `range`, which excludes `stop`. With an
+    /// interval as the step, the series is generated as milliseconds after `start`.
     pub fn series(&self, call: &Expr, column: &str) -> Result<Relation, Refusal> {
         let (name, given) = (call.word(), call.arguments().unwrap_or_default());
         let place = name.place();
@@ -127,7 +127,7 @@ impl Lowering<'_> {
         Ok(rows.with_only(vec![NamedScalar::new(column, self.scalar(&value))], &place))
     }
 
-    /// A table with only the columns that an UNNEST adds.
+    /// Applies `unnest` to a single row, and keeps only the columns that it adds.
     fn alone(&self, unnest: Unnest, place: &Text) -> Relation {
         let mut relation =
             Relation::one_row(self.has_types, place).then(Operator::Unnest(unnest), place);
@@ -136,7 +136,7 @@ impl Lowering<'_> {
         relation.then(Operator::Project(all), place)
     }
 
-    /// Lets a join with constant rows do without state, if it can.
+    /// Replaces a join with constant rows by a stateless UNNEST, if possible.
     pub(super) fn with_constants(&self, join: Relation) -> Result<Relation, Refusal> {
         Ok(join.with_constants_listed(match self.is_bounded {
             true => LISTED_ROWS_MAX,
@@ -144,7 +144,8 @@ impl Lowering<'_> {
         })?)
     }
 
-    /// Gives the constant rows of a job their source. Refuses a job that reads no topic.
+    /// In a job, derives the constant rows from the first record of one of its topics. Rejects a
+    /// job that reads no topic.
     pub(super) fn supply_constants(&self, root: &mut Relation) -> Result<(), Refusal> {
         if !self.is_bounded {
             root.open_constants();
@@ -157,7 +158,7 @@ impl Lowering<'_> {
     }
 }
 
-/// The operator of a table, without its join.
+/// Builds the operator for an UNNEST table. The caller sets `is_outer` for an outer join.
 pub(super) fn unnest_of(clause: &UnnestClause, list: Scalar, table: &Table) -> Unnest {
     let mut columns = table.columns.clone();
     let ordinality =

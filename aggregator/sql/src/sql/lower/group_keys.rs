@@ -1,5 +1,5 @@
-//! Relates the keys of GROUP BY to the columns of SELECT: ALL, positions, and one column that is
-//! written with and without its table.
+//! Matches GROUP BY keys with SELECT columns: ALL, positions, and references to the same column
+//! with and without a table qualifier.
 
 use streamgauge_logical_plan::logical::Relation;
 use streamgauge_logical_plan::syntax::{Binding, Expr, Item, Refusal, Select, Word};
@@ -9,7 +9,8 @@ use super::block::{expand_all, expanded};
 use super::grouping_sets::{GroupingSets, WRITTEN_NODES_MAX, too_long};
 
 impl Lowering<'_> {
-    /// Reads GROUP BY. `None` with the legacy planner, which takes only expressions there.
+    /// Expands GROUP BY into grouping sets. Returns `None` with the legacy planner, which accepts
+    /// only plain expressions there.
     pub(super) fn grouping_sets(
         &self,
         select: &Select,
@@ -46,8 +47,8 @@ impl Lowering<'_> {
         GroupingSets::read(select.keys(), &resolve, self, word).map(Some)
     }
 
-    /// In a join, spells each column of the keys in an expression as GROUP BY does. Aggregates are
-    /// named after that spelling.
+    /// For a join: qualifies each key column in `expr` exactly as GROUP BY does. Aggregates are
+    /// named after the resulting text.
     pub(super) fn spelled_as_keys(&self, expr: &Expr, keys: &[Expr]) -> Expr {
         let columns = || keys.iter().flat_map(Expr::columns);
         expr.replaced(|node| {
@@ -59,7 +60,7 @@ impl Lowering<'_> {
     }
 }
 
-/// A column of SELECT as a key of GROUP BY, where a number alone would be a position.
+/// Converts a SELECT item to a GROUP BY key. A number gets parentheses, so it is not a position.
 pub(super) fn as_key(item: &Item) -> Expr {
     match item.expr.number() {
         Some(_) => item.expr.word().nested(item.expr.clone()),
@@ -67,7 +68,7 @@ pub(super) fn as_key(item: &Item) -> Expr {
     }
 }
 
-/// Replaces the aliases in the clauses up to SELECT by their expressions.
+/// Replaces aliases by their expressions in SELECT, GROUP BY, WHERE and HAVING.
 pub(super) fn expand_aliases(select: &mut Select) -> Result<(), Refusal> {
     let written = Vec::from_iter(select.items().cloned());
     let mut values = Vec::from_iter(written.iter().map(|it| it.expr.clone()));

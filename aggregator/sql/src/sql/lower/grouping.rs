@@ -1,5 +1,5 @@
-//! Reads GROUP BY, and makes an aggregation below the other clauses. `select.rs` makes one that
-//! writes the results of a job itself.
+//! Analyses GROUP BY, and builds an aggregation as the input of the remaining clauses. `select.rs`
+//! builds the kind of aggregation that writes a job's results directly.
 
 use streamgauge_logical_plan::declaration::COLUMNS_MAX;
 use streamgauge_logical_plan::logical::{
@@ -22,15 +22,15 @@ pub(super) struct Grouped<'l> {
     pub groups: Vec<Group>,
     pub window: Option<WindowCall>,
     offset_ms: i64,
-    /// True if the window is that of a table function.
+    /// True if the window comes from a table function in FROM rather than from GROUP BY.
     has_window_columns: bool,
     /// The aggregates that [`Grouped::hoist`] has found.
     hoisted: Vec<NamedScalar>,
-    /// `None` with the legacy planner.
+    /// The grouping sets of GROUP BY. `None` with the legacy planner.
     pub sets: Option<GroupingSets>,
-    /// The first expression that has a key of a join with another qualifier than GROUP BY.
+    /// In a join: the first expression that qualifies a key column differently from GROUP BY.
     pub respelled: Option<Expr>,
-    /// The columns of SELECT before that, which name the keys and the aggregates of HAVING.
+    /// The SELECT items before requalification, used to name keys and expand aliases in HAVING.
     pub written: Vec<Item>,
 }
 
@@ -38,12 +38,13 @@ pub(super) struct Grouped<'l> {
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub key: Expr,
-    /// The name in the result. It is empty until SELECT is read.
+    /// The column's name in the result. Empty until the SELECT list has been processed.
     pub name: String,
 }
 
 impl<'l> Grouped<'l> {
-    /// `function` is the table function in FROM, if it is to be the window of the aggregation.
+    /// Collects the group keys and the window of a SELECT. `function` is the table function in
+    /// FROM, if it defines the aggregation's window.
     pub fn read(
         select: &mut Select,
         function: Option<&TableFunction>,
@@ -64,7 +65,8 @@ impl<'l> Grouped<'l> {
         let sets = lowering.grouping_sets(select, input, &word)?;
         let keys = sets.as_ref().map_or(select.keys(), |it| &it.keys).to_vec();
         if sets.as_ref().is_some_and(GroupingSets::has_several) {
-            // A number that is a key is NULL in the sets without it.
+            // Treat a selected number that is also a key as that key: it is NULL in sets without
+            // it.
             let is_key = |item: &&mut Item| keys.iter().any(|it| it.is_spelled_as(&as_key(item)));
             (select.items_mut().filter(is_key)).for_each(|item| item.replace(as_key(item)));
         }
@@ -145,7 +147,8 @@ impl<'l> Grouped<'l> {
         self.has_window_columns && WINDOW_COLUMNS.iter().any(|it| expr.is(it))
     }
 
-    /// Sessions are formed for each group, so the partitions of the function must be the groups.
+    /// Checks that the PARTITION BY of a SESSION function has the same columns as GROUP BY, since
+    /// sessions are formed per group.
     fn check_partitions(&self, function: &TableFunction) -> Result<(), Refusal> {
         let (window, partitions) = (&function.window, &function.partition_by);
         let are_groups = partitions.len() == self.groups.len()
@@ -174,11 +177,12 @@ impl<'l> Grouped<'l> {
             .find(|group| self.lowering.is_same(expr, &group.key))
     }
 
-    /// The group that a node of an expression stands for. See [`Expr::rewritten`] for `is_alone`.
+    /// Finds the group whose key matches an expression node. For `is_alone`, see
+    /// [`Expr::rewritten`].
     pub fn group_at(&self, node: &Expr, is_alone: bool) -> Option<&Group> {
         let is_key =
             matches!(node.kind(), Kind::SortKey { .. }) || *node.binding() == Binding::Output;
-        // The earlier planners found a key with operators only where no other one stood beside it.
+        // Earlier planners matched a key with operators only if no other operator was adjacent.
         let is_delimited =
             is_alone || matches!(node.kind(), Kind::Column { .. } | Kind::Call | Kind::Access);
         let mut groups = self.groups.iter().filter(|_| !is_key);
@@ -192,7 +196,7 @@ impl<'l> Grouped<'l> {
             })
     }
 
-    /// True if it has no window of its own, but groups each result by that of the input's rows.
+    /// True if this aggregation has no window of its own, but groups by its input's window.
     pub fn is_per_window(&self, input: &Relation) -> bool {
         let keys = match &self.sets {
             Some(sets) => Vec::from_iter(sets.common_keys().map(|it| self.lowering.scalar(it))),
@@ -224,7 +228,8 @@ impl<'l> Grouped<'l> {
         })
     }
 
-    /// As a field of the record, a bound of the window would be NULL, and nobody would notice.
+    /// Rejects window columns in an expression that is evaluated on input records, where they would
+    /// silently be NULL.
     pub fn check_over_records(&self, expr: &Expr) -> Result<(), Refusal> {
         expr.columns()
             .find(|it| self.is_window_column(it))
@@ -236,7 +241,7 @@ impl<'l> Grouped<'l> {
             })
     }
 
-    /// Gives each group a name of its own, for [`Grouped::hoist`] and for the keys of results.
+    /// Gives each group a unique name, for [`Grouped::hoist`] and for the keys of results.
     pub fn name_groups(&mut self) {
         let mut taken = Vec::from_iter(
             self.window
@@ -287,7 +292,7 @@ impl<'l> Grouped<'l> {
         Ok(name)
     }
 
-    /// The aggregation below the expressions that have been hoisted.
+    /// Builds the aggregation that computes the columns read by the hoisted expressions.
     pub fn into_subquery(mut self, input: Relation) -> Result<Relation, Refusal> {
         let mut columns = std::mem::take(&mut self.hoisted);
         if columns.is_empty() {
@@ -306,7 +311,7 @@ impl<'l> Grouped<'l> {
 }
 
 impl Lowering<'_> {
-    /// An aggregate for a query that asks only for its groups.
+    /// A row count, used as the placeholder aggregate of a query that selects only its groups.
     pub(super) fn count_of_rows(&self, word: &Word) -> NamedScalar {
         NamedScalar::new(
             self.internal.free("$rows"),

@@ -1,8 +1,8 @@
 //! ROLLUP, CUBE and GROUPING SETS, and the function GROUPING.
 //!
 //! Each input row is repeated for each set, with NULL for the keys that the set lacks. One
-//! aggregation then groups by all keys and by the number of the set. A GROUP BY without these
-//! forms has one set, and its rows stay as they are.
+//! aggregation then groups by all keys and by the number of the set. A plain GROUP BY has one set,
+//! so its rows are not repeated.
 
 use std::collections::BTreeSet;
 
@@ -18,15 +18,15 @@ use super::Lowering;
 const SETS_MAX: usize = 64;
 /// The most arguments of GROUPING, whose result has a bit for each.
 const BITS_MAX: usize = 63;
-/// The most nodes that positions, aliases and calls of GROUPING are written out to.
+/// The most syntax nodes that GROUP BY positions, aliases and GROUPING calls may expand to.
 pub(super) const WRITTEN_NODES_MAX: usize = 40_000;
 /// The column with the number of a row's set, from 1.
 const SET: &str = "$set";
 
-/// Positions in [`GroupingSets::keys`].
+/// A grouping set, as indexes into [`GroupingSets::keys`].
 type Set = BTreeSet<usize>;
 
-/// Gives the expression that a key of GROUP BY stands for.
+/// Resolves a GROUP BY key, such as a position, to the expression that it refers to.
 pub(super) type Resolve<'r> = &'r dyn Fn(&Expr) -> Result<Expr, Refusal>;
 
 /// The keys and the sets of one GROUP BY.
@@ -35,15 +35,15 @@ pub(super) struct GroupingSets {
     /// The keys of all sets, each once.
     pub(super) keys: Vec<Expr>,
     sets: Vec<Set>,
-    /// True if a set without keys has its row even if there is no input. In a job, that row comes
-    /// with the first record, since each partition would otherwise have one.
+    /// True if an empty grouping set yields a row even without input. A job emits that row only
+    /// after the first record, since every partition would otherwise emit one.
     opens_totals: bool,
-    /// See [`WRITTEN_NODES_MAX`].
+    /// The number of expanded syntax nodes so far, limited by [`WRITTEN_NODES_MAX`].
     written: usize,
 }
 
 impl GroupingSets {
-    /// `word` is the place of errors.
+    /// Expands the GROUP BY elements `by` into grouping sets. Errors point at `word`.
     pub(super) fn read(
         by: &[Expr],
         resolve: Resolve<'_>,
@@ -79,7 +79,7 @@ impl GroupingSets {
         self.sets.iter().all(|set| set.contains(&key))
     }
 
-    /// The value of a call of GROUPING.
+    /// Rewrites a GROUPING call to a CASE expression over the number of the row's set.
     pub(super) fn grouping(
         &mut self,
         call: &Expr,
@@ -122,7 +122,7 @@ impl GroupingSets {
         count_nodes(&mut self.written, &value, &word).map(|()| value)
     }
 
-    /// Applies an aggregation to each set. `groups` has the key of each of its groups.
+    /// Applies `aggregate` to each grouping set. `groups` are the keys of its `group_by` columns.
     pub(super) fn aggregated(
         &self,
         input: Relation,
@@ -167,7 +167,7 @@ impl GroupingSets {
     }
 }
 
-/// Expands a GROUP BY into its sets. The reader of the clause has bounded its nesting.
+/// Expands a GROUP BY into its sets. The parser has already limited the nesting depth.
 struct Reader<'r> {
     keys: Vec<Expr>,
     written: usize,
@@ -177,12 +177,12 @@ struct Reader<'r> {
 }
 
 impl Reader<'_> {
-    /// Each set of one element combines with each set of the others.
+    /// The cross product of the elements' sets: every union of one set from each element.
     fn product(&mut self, elements: &[Expr]) -> Result<Vec<Set>, Refusal> {
         let mut all = vec![Set::new()];
         self.check_columns(elements.len())?;
         for element in elements {
-            // One expression in parentheses stays as it is written, since `(1)` is no position.
+            // Keep the parentheses around a single expression, since `(1)` is not a position.
             let own = match element.kind() {
                 Kind::Nested => vec![Set::from([self.key(element)?])],
                 _ => self.element(element)?,
@@ -235,7 +235,7 @@ impl Reader<'_> {
         Ok(all)
     }
 
-    /// A key, or a list of them in parentheses.
+    /// Builds the set for a single key, or for a list of keys in parentheses.
     fn set(&mut self, element: &Expr) -> Result<Set, Refusal> {
         match element.kind() {
             Kind::Row | Kind::Nested => self

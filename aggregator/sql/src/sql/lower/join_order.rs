@@ -1,7 +1,7 @@
 //! Finds the equalities that turn a list of tables into hash joins.
 //!
-//! Topics have no statistics, so the tables are joined in the order of FROM, except that a table
-//! waits until a condition connects it with those before it.
+//! Topics have no statistics, so tables are joined in FROM order, except that a table is deferred
+//! until a condition connects it to the tables already joined.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use super::Lowering;
 use super::condition::{conjunction, conjuncts};
 use super::joins::Joined;
 
-/// Orders the first tables, as far as only commas and CROSS JOIN are between them. Returns the
-/// names of all tables in their old order if that has changed.
+/// Reorders the leading tables of FROM that are joined only by commas or CROSS JOIN. Returns all
+/// table names in their original order, or an empty list if nothing moved.
 pub fn reorder(
     first: &Relation,
     from: &mut FromClause,
@@ -44,8 +44,8 @@ pub fn reorder(
     names
 }
 
-/// Puts constant rows that begin FROM behind the table that they are joined with, where a job needs
-/// no state for them. Returns the names of all tables in their old order if it has done so.
+/// If FROM begins with constant rows, swaps them with the second table, so that a job needs no
+/// state for the join. After a swap, returns all table names in their original order.
 pub(super) fn put_constants_second(
     first: &mut Relation,
     from: &mut FromClause,
@@ -68,7 +68,7 @@ pub(super) fn put_constants_second(
     Some(names)
 }
 
-/// The order in which to join tables that have only WHERE between them. The first stays first.
+/// Chooses the join order of tables that only WHERE connects. The first table stays first.
 fn join_order(tables: &[&Relation], predicate: Option<&Expr>) -> Vec<usize> {
     let names = BTreeSet::from_iter(tables.iter().map(|table| &table.name));
     let ([first, others @ ..], true) = (tables, tables.len() > 2 && names.len() == tables.len())
@@ -105,13 +105,13 @@ fn join_order(tables: &[&Relation], predicate: Option<&Expr>) -> Vec<usize> {
 }
 
 impl Lowering<'_> {
-    /// True if this file applies.
+    /// True if joins may be reordered and join keys factored out of OR.
     pub(super) fn finds_keys(&self) -> bool {
         !self.is_legacy() && !self.is_flat
     }
 
-    /// Takes the conjuncts that all branches of an OR have out of it, so that they can be the keys
-    /// of a join: `(k AND a) OR (k AND b)` becomes `k AND (a OR b)`.
+    /// Factors out the conjuncts common to all branches of an OR, so that they can be join keys:
+    /// `(k AND a) OR (k AND b)` becomes `k AND (a OR b)`.
     pub(super) fn factored(&self, condition: Option<Expr>) -> Option<Expr> {
         let parts = conjuncts(condition.as_ref().filter(|_| self.finds_keys()));
         let factored = Vec::from_iter(parts.iter().map(factored_or));
@@ -138,13 +138,13 @@ fn factored_or(condition: &Expr) -> Option<Expr> {
     for branch in &mut branches {
         branch.retain(|part| !is_in(part, &common));
     }
-    // A branch that has nothing else is true wherever the common conjuncts are.
+    // Drop the OR if a branch has become empty, since that branch is always true.
     let rest: Option<Vec<Expr>> = branches.iter().map(|it| conjunction(it)).collect();
     common.extend(rest.map(|it| word.infix("OR", &it)));
     conjunction(&common)
 }
 
-/// True if a node may fail on the rows that the conjuncts before it leave out.
+/// True if evaluating `node` can fail, so it must stay behind the conjuncts that guard it.
 fn needs_guard(node: &Expr) -> bool {
     matches!(node.kind(), Kind::Call) || matches!(node.operator(), "/" | "%")
 }

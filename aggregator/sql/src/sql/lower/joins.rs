@@ -1,4 +1,4 @@
-//! Joins the tables of FROM, and finds the bound of each join on the times of its rows.
+//! Joins the tables of FROM, and derives each join's time bound from its condition.
 
 use streamgauge_formats::decode::naming::PROCTIME;
 use streamgauge_formats::source::Start;
@@ -14,12 +14,12 @@ use super::plain::Missing;
 use super::sources::Spelling;
 use crate::sql::lower::generated::unnest_of;
 
-/// A table after JOIN, and the parts that USING or a LATERAL subquery adds to the condition.
+/// The right table of a JOIN, and the conjuncts that USING or LATERAL adds to its condition.
 pub type Joined = (Relation, Vec<Expr>);
 
 impl Lowering<'_> {
-    /// Joins the tables, and returns the rest of WHERE. Each part of it goes as far down as it can
-    /// without changing the result. In a flat query, that is no further than a join's condition.
+    /// Joins the tables, pushing each conjunct of WHERE as far down as is safe, and returns the
+    /// remaining conjuncts. In a flat query, they go no further down than a join condition.
     pub fn joined(
         &self,
         first: Relation,
@@ -44,7 +44,7 @@ impl Lowering<'_> {
         }
         let inputs_of = |part: &Expr| match spelling.topics.map(|topics| topics.read_by(part)) {
             Some(inputs) if inputs.len() > 1 => inputs,
-            // The outer columns of a subquery belong to none of its tables.
+            // A correlated conjunct reads outer columns, so it belongs to none of these tables.
             None if !part.is_correlated() => all.inputs_of(&self.scalar(part)).unwrap_or_default(),
             _ => Vec::new(),
         };
@@ -53,7 +53,8 @@ impl Lowering<'_> {
                 .into_iter()
                 .map(|it| (inputs_of(&it), it)),
         );
-        // An outer join that pads the rows before it would pad those that are left out early, too.
+        // Do not push a filter below a RIGHT or FULL join, which would pad with NULL in place of
+        // the filtered rows.
         let mut take = |from_join: usize, is_wanted: &dyn Fn(&[usize]) -> bool| {
             let is_safe = from.joins[from_join..]
                 .iter()
@@ -106,7 +107,7 @@ impl Lowering<'_> {
         Ok((relation, conjunction(&rest)))
     }
 
-    /// `number` is that of the right table in FROM.
+    /// Builds the join for one JOIN clause. `number` is the right table's position in FROM.
     fn join(
         &self,
         sides: [Relation; 2],
@@ -128,7 +129,7 @@ impl Lowering<'_> {
                 self.temporal(sides, clause, &spelling.normal(time), on(parts)?, spelling)
             }
             (None, Some(rest)) => Ok(self.pair(sides, clause, JoinBound::Window, on(&rest)?)),
-            // A flat query has no other window joins.
+            // A flat query supports a window join only if the condition equates the windows.
             _ if spelling.topics.is_some() && clause.table.windows().is_some() => {
                 Err(Refusal::default())
             }
@@ -168,7 +169,7 @@ impl Lowering<'_> {
         relation
     }
 
-    /// Gives a join the bound that its condition has on the times of its rows, if it has one.
+    /// Makes a join a window or interval join if its condition relates the rows' times.
     fn bounded(&self, mut relation: Relation, parts: &[Expr], spelling: &Spelling<'_>) -> Relation {
         let right = relation.inputs[0].scope().len();
         let is_right = |column: &Expr| relation.inputs_of(&self.scalar(column)) == Ok(vec![right]);
@@ -293,7 +294,8 @@ fn check_windows(join: &Relation, first: &Table, clause: &JoinClause) -> Result<
     }
 }
 
-/// Makes a topic, also one below a view that only filters and maps, a table of its keys.
+/// Makes the scans of a relation read their topics from the start as keyed tables. It descends only
+/// through filters, projections and unions.
 fn read_as_table(relation: &mut Relation) {
     match &mut relation.operator {
         Operator::Scan(scan) => {

@@ -1,4 +1,5 @@
-//! Lowers ORDER BY, LIMIT and OFFSET. Those that end an ad hoc query are applied to its results.
+//! Lowers ORDER BY, LIMIT and OFFSET. An ad hoc query applies its outermost ones to its results
+//! instead.
 
 use streamgauge_common::expr::BinaryOperator;
 use streamgauge_formats::decode::{Projection, Row};
@@ -13,7 +14,7 @@ pub(crate) const NO_POSITIONS: &str =
     "the columns of * have no positions in a topic without a schema";
 
 impl Lowering<'_> {
-    /// `project` has the columns that a position in ORDER BY can mean.
+    /// Applies ORDER BY, LIMIT and OFFSET. Positions in ORDER BY refer to the columns of `project`.
     pub fn ordered(
         &self,
         relation: Relation,
@@ -104,13 +105,14 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    /// ORDER BY without a limit.
+    /// Lowers ORDER BY without LIMIT or OFFSET.
     fn sorted(&self, mut relation: Relation, mut keys: Vec<SortKey>) -> Result<Relation, Refusal> {
         let Some(first) = keys.first() else {
             return Ok(relation);
         };
         if self.is_bounded {
-            // As in a job, aggregates such as LAST_VALUE then take the rows in that order.
+            // If the first key is a time, make it the event time, so that aggregates such as
+            // LAST_VALUE use that order, as in a job.
             if !first.is_descending
                 && relation.role_of(&first.expression) != Some(Role::ProcessingTime)
             {

@@ -1,5 +1,5 @@
-//! Lowers a bound script to a logical plan: `script.rs` its statements, `query.rs` and `sets.rs` a
-//! query, `block.rs` each SELECT, and `sources.rs` its FROM.
+//! Lowers a bound script to a logical plan. `script.rs` handles statements, `query.rs` and
+//! `sets.rs` queries, `block.rs` each SELECT, and `sources.rs` its FROM clause.
 
 mod apply;
 mod asof;
@@ -46,7 +46,8 @@ pub(crate) use script::Read;
 use subquery::Subqueries;
 pub(super) use window::window_column;
 
-/// The most operators of a query that ends. It has no checkpoints, which number them by a byte.
+/// The operator limit of a bounded query. It can exceed a job's limit because such a query has no
+/// checkpoints, which number operators with one byte.
 const BOUNDED_OPERATORS_MAX: usize = 250;
 
 #[derive(Clone, Debug)]
@@ -54,20 +55,20 @@ pub struct Lowering<'s> {
     meaning: &'s Meaning,
     views: &'s [View],
     durations: &'s [Range<usize>],
-    /// `None` is UTC.
+    /// The statement's time zone. `None` means UTC.
     zone: Option<&'s str>,
     internal: InternalNames,
     /// See [`Query::has_types`].
     has_types: bool,
     depth: usize,
-    /// The tables and SELECTs so far.
+    /// The number of tables and SELECTs lowered so far.
     parts: usize,
     subqueries: Subqueries,
-    /// True if the plan is of use only as a flat query. See `plain.rs`.
+    /// True while attempting to plan the statement as a flat query. See `plain.rs`.
     is_flat: bool,
-    /// True in a query that ends. False in a job, and in a query that follows its topics.
+    /// True in a bounded query. False in a job, and in a query with `--follow`.
     is_bounded: bool,
-    /// True in a query that follows its topics.
+    /// True in an ad hoc query with `--follow`.
     is_followed: bool,
 }
 
@@ -103,7 +104,7 @@ impl<'s> Lowering<'s> {
         }
     }
 
-    /// The zone of the statement, and that of the job.
+    /// The time zones for window alignment: the statement's, then the job's.
     fn window_zones(&self) -> [Option<&str>; 2] {
         [self.zone, self.meaning.window_zone.as_deref()]
     }
@@ -116,13 +117,13 @@ impl<'s> Lowering<'s> {
         expr.to_scalar(self.zone)
     }
 
-    /// True if two expressions compute the same. The earlier planners compared their spellings.
+    /// True if two expressions are equivalent. Jobs of earlier planners compare only the spelling.
     fn is_same(&self, one: &Expr, other: &Expr) -> bool {
         one.is_spelled_as(other)
             || one.is_equivalent(other) && !one.is_constant() && self.meaning.corrects(one)
     }
 
-    /// The earlier planners did not look into the parentheses around a column or a number.
+    /// Strips enclosing parentheses, except in jobs of earlier planners, which did not strip them.
     fn without_parentheses<'e>(&self, expr: &'e Expr) -> &'e Expr {
         let is_nested = matches!(expr.kind(), Kind::Nested);
         if is_nested && self.meaning.corrects(expr) {
@@ -139,7 +140,7 @@ impl<'s> Lowering<'s> {
             .unwrap_or_default()
     }
 
-    /// Refuses a construct unless the query ends. `remedy` says what a job can have in its place.
+    /// Rejects `construct` unless the query is bounded. `remedy` suggests an alternative for jobs.
     fn require_bounded(&self, place: &Text, construct: &str, remedy: &str) -> Result<(), Refusal> {
         match self.is_bounded {
             true => Ok(()),
@@ -147,8 +148,8 @@ impl<'s> Lowering<'s> {
         }
     }
 
-    /// Refuses a construct for which the legacy planner has no operators. A change in place keeps
-    /// a job's planner, so it could bring one.
+    /// Rejects `construct` in a job of the legacy planner, which has no operator for it. An
+    /// in-place change keeps a job's planner, so it could introduce such a construct.
     fn refuse_if_legacy(&self, place: &Text, construct: &str) -> Result<(), Refusal> {
         match self.is_legacy() {
             true => Err(Refusal::at(place, not_in_legacy_state(construct))),
@@ -164,7 +165,7 @@ impl<'s> Lowering<'s> {
         Ok(())
     }
 
-    /// Counts a part of the plan, before it is made.
+    /// Counts a table or SELECT against the operator limit, before it is lowered.
     fn count(&mut self, place: &Word) -> Result<(), Refusal> {
         self.parts += 1;
         self.check_count(self.parts, &place.place())

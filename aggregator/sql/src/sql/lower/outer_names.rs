@@ -1,15 +1,16 @@
 //! Unqualified names in a subquery, which may mean a column of the outer query.
 //!
-//! A topic without a schema may have any field, so the binder takes such a name as the subquery's
-//! own, and only its records can show otherwise: see [`OuterNames`].
+//! A topic without a schema may have any field, so the binder resolves such a name inside the
+//! subquery. Only the topic's records can show that this was wrong: see [`OuterNames`].
 
 use streamgauge_formats::decode::naming::InputName;
 use streamgauge_logical_plan::logical::{OuterNames, Relation};
 use streamgauge_logical_plan::syntax::Subquery;
 
-/// Notes in the scans of a lowered subquery which of its names the outer query may have.
+/// Records in each scan of a lowered subquery the names that could be outer columns instead.
 pub(super) fn note(inner: &mut Relation, subquery: &Subquery, outer: &Relation) {
-    // The subquery's records have any field of the outer ones if both are of the same topics.
+    // A schemaless outer table matters only if the outer query reads other topics than the
+    // subquery. Otherwise, both have the same fields.
     let is_shared = |topic: &str| inner.sources().any(|source| source.topic == topic);
     let has_other_topics = !outer.sources().all(|source| is_shared(&source.topic));
     let scope = outer.scope();

@@ -1,4 +1,4 @@
-//! Window functions: the calls that OVER follows, and the clause WINDOW.
+//! Lowers window functions (calls with OVER) and the WINDOW clause.
 
 use streamgauge_common::diagnostic::did_you_mean;
 use streamgauge_logical_plan::expression::{WINDOW_FUNCTIONS, is_aggregate};
@@ -10,7 +10,7 @@ use streamgauge_logical_plan::syntax::{Expr, Kind, Refusal, Word};
 
 use super::Lowering;
 
-/// The most different window functions of one SELECT.
+/// The maximum number of distinct window functions in one SELECT.
 const CALLS_MAX: usize = 64;
 /// The name under which `gaps.rs` calls [`OverCall::Interpolate`].
 pub(super) const INTERPOLATE: &str = "$interpolate";
@@ -18,20 +18,20 @@ pub(super) const INTERPOLATE: &str = "$interpolate";
 /// The window functions of a SELECT.
 pub(super) struct Windowed<'l> {
     lowering: &'l Lowering<'l>,
-    /// Those of the clause WINDOW.
+    /// The named windows that the WINDOW clause defines.
     named: Vec<(String, Specification)>,
     calls: Vec<Call>,
 }
 
 struct Call {
     column: String,
-    /// Without IGNORE NULLS or RESPECT NULLS, which become `ignores_nulls`.
+    /// The function call, without IGNORE NULLS or RESPECT NULLS, which set `ignores_nulls`.
     call: Expr,
     ignores_nulls: Option<bool>,
     window: Specification,
 }
 
-/// A window, with the parts that it has from a named one.
+/// A window specification, including the parts inherited from a named window.
 #[derive(Clone)]
 struct Specification {
     partition_by: Vec<Expr>,
@@ -130,20 +130,20 @@ impl<'l> Windowed<'l> {
         Ok(found)
     }
 
-    /// Adds the columns that [`Windowed::extract`] has named.
+    /// Adds the operators that compute the calls collected by [`Windowed::extract`].
     pub(super) fn apply(self, mut relation: Relation) -> Result<Relation, Refusal> {
         let (lowering, mut calls) = (self.lowering, Vec::new());
         for call in self.calls {
             calls.push((call.lowered(lowering)?, call));
         }
-        // A rank may drop rows, which the other functions must have seen. On a stream, LEAD changes
-        // the times of the rows, by which the others go.
+        // Evaluate ranks after the other functions, since a rank may drop rows that they need. On a
+        // stream, LEAD comes last, since it changes the row times that the others order by.
         let step = |call: &OverCall| match call {
             OverCall::Lag { offset: ..0, .. } if !lowering.is_bounded => 2,
             OverCall::Number(_) => 1,
             _ => 0,
         };
-        // An interval converts the key of ORDER BY to a time.
+        // An interval frame converts the ORDER BY key to a time, so it needs its own operator.
         let converts =
             |call: &OverCall| lowering.is_bounded && call.frame().is_some_and(Frame::has_interval);
         calls.sort_by_key(|(call, _)| step(call));
@@ -172,7 +172,8 @@ impl<'l> Windowed<'l> {
     }
 }
 
-/// Plans window functions in a job, where they have one ascending key or are ranks with a limit.
+/// Plans window functions in a job. They need one ascending key, unless they are ranks with a
+/// limit.
 fn on_stream(
     mut relation: Relation,
     mut over: Over,
@@ -188,7 +189,7 @@ fn on_stream(
         ));
     };
     let has_one_key = !key.is_descending && order_by.len() == 1;
-    // Any field of a topic may hold times, so a sign says that it is meant as a number.
+    // Any field of a topic may hold times, so a leading sign marks the key as a number.
     if has_one_key && key.expression.text.starts_with(['+', '-']) && !lowering.is_legacy() {
         return Ok(relation.with_over_by_number(over, key.clone(), &place)?);
     }
@@ -295,7 +296,7 @@ impl Call {
         let is_end = matches!(&*function, "first_value" | "last_value");
         let skips_nulls = self.ignores_nulls.unwrap_or(is_end);
         let keeps_nulls = self.ignores_nulls == Some(false);
-        // Unlike the aggregate, the row of a frame can also have an object.
+        // In a bounded query, pick a row of the frame: unlike the aggregate, that supports objects.
         let picks_row = is_end && lowering.is_bounded && self.call.arguments().is_some();
         if is_aggregate(&function) && !keeps_nulls && !picks_row {
             let call = lowering.scalar(&self.call);
@@ -380,7 +381,7 @@ fn usage(name: &Word, function: &str) -> Refusal {
     name.refuse(format!("{it} is written {forms}"))
 }
 
-/// The columns of PARTITION BY, with the names that they have in the keys of results.
+/// Lowers the PARTITION BY keys, and names them as they appear in the keys of results.
 fn partitions(keys: &[Expr], lowering: &Lowering<'_>) -> Vec<NamedScalar> {
     let mut columns: Vec<NamedScalar> = Vec::new();
     for key in keys {

@@ -1,9 +1,9 @@
 //! Plain statements: one SELECT over undeclared topics, without subqueries or window functions.
 //!
-//! Such a statement is the SQL spelling of the YAML fields, if it is a
-//! [flat query](streamgauge_logical_plan::logical::flat). The fields have no scopes: each name in a
-//! join begins with its topic, and a joined record has one time and one window. [`Topics`] spells
-//! expressions accordingly. Whatever it refuses is lowered as a nested query.
+//! Such a statement is the SQL equivalent of the YAML fields, if it is a [flat
+//! query](streamgauge_logical_plan::logical::flat). The fields have no scopes: each name in a join
+//! is qualified by its topic, and a joined record has one time and one window. [`Topics`] rewrites
+//! expressions accordingly. If it fails, the statement is lowered as a nested query.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use super::sources::Spelling;
 
 /// True if the script is one plain statement.
 pub(super) fn is_plain(script: &Script, lowering: &Lowering<'_>) -> bool {
-    // Only a plan has settings.
+    // A flat query cannot hold settings, so a script that sets a time zone is not plain.
     let is_alone = script.statements == 1 && lowering.zone.is_none();
     let query = script
         .queries
@@ -71,7 +71,7 @@ fn has_only_topics(from: &FromClause) -> bool {
         && (from.recognize.is_none() || from.joins.is_empty())
 }
 
-/// The topics of a statement that is planned for a flat query. The first has the number 0.
+/// The topics in the FROM clause of a flat query, numbered from 0.
 #[derive(Clone, Copy)]
 pub struct Topics<'t>(pub(super) &'t FromClause);
 
@@ -79,18 +79,18 @@ pub struct Topics<'t>(pub(super) &'t FromClause);
 #[derive(Clone, Copy)]
 pub enum Missing {
     IsNull,
-    /// Every result of an aggregation has a window.
+    /// They are rejected, since every result of an aggregation must have a window.
     IsRefused,
 }
 
 impl Topics<'_> {
-    /// The number of the topic that a column begins with.
+    /// The number of the topic that qualifies `column`, if any.
     fn owner(self, column: &Expr) -> Option<usize> {
         let name = column.is_qualified().then(|| column.word())?;
         self.0.tables().position(|table| table.alias == name.name())
     }
 
-    /// The topics that a condition reads, in order.
+    /// The sorted numbers of the topics that a condition reads.
     pub fn read_by(self, condition: &Expr) -> Vec<usize> {
         let is_joined =
             |column: &Expr| column.is("_time") || WINDOW_COLUMNS.iter().any(|it| column.is(it));
@@ -104,7 +104,7 @@ impl Topics<'_> {
         Vec::from_iter(BTreeSet::from_iter(named))
     }
 
-    /// See [`Lowering::go_by`].
+    /// Makes `column` the event time in a flat query. See [`Lowering::go_by`].
     pub fn go_by(self, relation: &mut Relation, column: &Expr) -> Result<i64, Refusal> {
         if self.0.joins.is_empty() {
             return go_by_field(relation, 0, column);
@@ -124,7 +124,8 @@ impl Topics<'_> {
         )
     }
 
-    /// True if one of the first `joins` joins can put NULL in the place of this topic's record.
+    /// True if one of the first `joins` joins is an outer join that can pad topic `number` with
+    /// NULL.
     fn is_optional(self, number: usize, joins: usize) -> bool {
         let mut joins = (1..).zip(self.0.joins.iter().take(joins));
         joins.any(|(right, join)| {
@@ -132,12 +133,13 @@ impl Topics<'_> {
         })
     }
 
-    /// If the join of this topic equates the windows, returns the rest of its condition.
+    /// If the join of topic `number` equates the windows of both sides, returns its other
+    /// conjuncts.
     pub(super) fn same_window(self, number: usize, parts: &[Expr]) -> Option<Vec<Expr>> {
         self.0.tables().nth(number)?.windows()?;
         let mut parts = parts.to_vec();
         for name in ["window_start", "window_end"] {
-            // The inner `None` stands for the window of the joined record.
+            // `Some(None)` means an unqualified bound, which belongs to the joined record.
             let side = |column: &Expr| match column.names()[..] {
                 [_, field] if field == name => self.owner(column).map(Some),
                 _ => column.is(name).then_some(None),
@@ -147,7 +149,7 @@ impl Topics<'_> {
                 let (one, other) = (side(one)?, side(other)?);
                 (one != other && one.max(other) == Some(number)).then_some((at, one.min(other)))
             })?;
-            // The window of a missing record is NULL, so the equality still decides something.
+            // Keep the equality if an outer join can pad its left topic, whose window is then NULL.
             if left.is_none_or(|left| !self.is_optional(left, number - 1)) {
                 parts.remove(at);
             }
@@ -155,8 +157,8 @@ impl Topics<'_> {
         Some(parts)
     }
 
-    /// Puts the window of the joined record in the place of `l.window_start` and the like, in an
-    /// expression that is evaluated after the first `joins` joins.
+    /// Replaces qualified window columns, such as `l.window_start`, by those of the joined record.
+    /// `expr` is evaluated after the first `joins` joins.
     pub(super) fn with_window(
         self,
         expr: &Expr,

@@ -1,4 +1,4 @@
-//! Lowers a query, whatever its kind.
+//! Lowers a query by dispatching on its kind: SELECT, VALUES, set operation and so on.
 
 use streamgauge_logical_plan::declaration::Text;
 use streamgauge_logical_plan::logical::{
@@ -8,10 +8,10 @@ use streamgauge_logical_plan::syntax::{Body, Query, Refusal, Tail, Word};
 
 use super::Lowering;
 
-/// The use of a query's rows.
+/// What the consumer of a query's rows requires of the lowered relation.
 #[derive(Clone, Copy, Default)]
 pub struct Target<'n> {
-    /// True if an aggregation may write the results of the job in its own shape.
+    /// True if a top-level aggregation may write the job's results directly, with no projection.
     pub takes_results: bool,
     /// The names that the columns get, by position. Empty if they keep their own.
     pub names: &'n [String],
@@ -27,7 +27,8 @@ impl Target<'_> {
 }
 
 impl Lowering<'_> {
-    /// Unless the target takes results, the relation is a projection or a union of projections.
+    /// Lowers a query to a projection or a union of projections. With `target.takes_results`, the
+    /// result may also be an aggregation.
     pub fn query(&mut self, query: &Query, target: Target<'_>) -> Result<Relation, Refusal> {
         self.descend(&query.word)?;
         let had_types = std::mem::replace(&mut self.has_types, query.has_types);
@@ -51,7 +52,7 @@ impl Lowering<'_> {
         }
     }
 
-    /// The ORDER BY after a query names the columns of its result.
+    /// Lowers a query followed by ORDER BY or LIMIT. The sort keys refer to its result columns.
     fn ordered_query(
         &mut self,
         query: &Query,
@@ -68,13 +69,13 @@ impl Lowering<'_> {
         )
     }
 
-    /// Each row of a projection once.
+    /// Removes duplicate rows from a projection.
     pub fn distinct(&self, mut relation: Relation, word: &Word) -> Result<Relation, Refusal> {
         let place = word.place();
         relation.settle()?;
         let all = self.all_of(&relation, &place);
         let is_open = !all.rest.is_empty();
-        // UNION pairs columns by position, which the fields of a record lack.
+        // UNION matches columns by position, so it cannot compare records without a schema.
         let compares_fields = self.meaning.state_format.binds_names() && !word.is("UNION");
         if is_open && (relation.updates() || !compares_fields) {
             let refusal =
@@ -103,7 +104,7 @@ impl Lowering<'_> {
     }
 }
 
-/// UNION ALL of these queries. Their columns go by position, and have the names of the first.
+/// Builds the UNION ALL of `parts`. Columns match by position, and take the first part's names.
 pub(super) fn unite(parts: Vec<Relation>, place: &Text) -> Result<Relation, Refusal> {
     let mut inputs = Vec::new();
     for part in parts {
@@ -121,7 +122,7 @@ pub(super) fn unite(parts: Vec<Relation>, place: &Text) -> Result<Relation, Refu
             .flat_map(Relation::scope)
             .map(|input| input.schema),
     );
-    // The fields of topics without a schema have no order, so they go by their names.
+    // If no input has fixed columns, fields are matched by name, since they have no order.
     if schemas.iter().any(|schema| schema.is_closed) {
         for input in &mut inputs {
             rename(input, &schemas[0].columns, "the first part of the union")?;
@@ -137,7 +138,7 @@ pub(super) fn unite(parts: Vec<Relation>, place: &Text) -> Result<Relation, Refu
     })
 }
 
-/// Names the columns of a projection by position. `owner` is what has these names.
+/// Renames the columns of a projection by position. `owner` describes the names' origin in errors.
 pub(super) fn rename(
     relation: &mut Relation,
     names: &[String],

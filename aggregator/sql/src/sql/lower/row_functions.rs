@@ -1,5 +1,5 @@
-//! The calls that are rather tables: `UNNEST(list)` in SELECT, and `CURRENT_WATERMARK(time)` in
-//! SELECT or WHERE. Each becomes a further table in FROM, and the call a column of that table.
+//! Functions that act as tables: `UNNEST(list)` in SELECT, and `CURRENT_WATERMARK(time)` in SELECT
+//! or WHERE. Each becomes an extra table in FROM, and the call a column of that table.
 
 use streamgauge_logical_plan::syntax::{
     Expr, JoinClause, Kind, Refusal, Select, Table, TableSource, UnnestClause,
@@ -8,7 +8,8 @@ use streamgauge_logical_plan::syntax::{
 use super::Lowering;
 
 impl Lowering<'_> {
-    /// Rewrites the first such call. Returns false if the SELECT has none.
+    /// Rewrites the first CURRENT_WATERMARK or UNNEST call to a join. Returns false if there is
+    /// none.
     pub(super) fn join_row_function(&self, select: &mut Select) -> Result<bool, Refusal> {
         let items = || select.items().map(|it| &it.expr);
         let watermark = items()

@@ -1,4 +1,4 @@
-//! Makes the plan that writes one of the targets of a script.
+//! Builds the plan that writes one of a script's target topics.
 
 use streamgauge_logical_plan::declaration::Text;
 use streamgauge_logical_plan::logical::flat::Flat;
@@ -13,7 +13,7 @@ use super::Lowering;
 use super::plain::is_plain;
 use super::query::{Target, unite};
 
-/// The query that an SQL text declares.
+/// The result of lowering an SQL text: a flat query, or a logical plan with its settings.
 #[derive(Clone, Debug)]
 pub enum Read {
     Flat {
@@ -24,7 +24,8 @@ pub enum Read {
 }
 
 impl Lowering<'_> {
-    /// `topic` chooses among the targets. `None` stands for the only one.
+    /// Lowers a script, to a flat query if possible. `topic` selects the target, and may be `None`
+    /// if there is only one.
     pub fn script(&self, script: &Script, topic: Option<&str>) -> Result<Read, Refusal> {
         let flat = Lowering {
             is_flat: true,
@@ -42,7 +43,7 @@ impl Lowering<'_> {
         Ok(Read::Nested(Box::new(self.plan(script, topic)?)))
     }
 
-    /// The plan of all queries that write this topic. `None` stands for the only one.
+    /// Plans all queries that write `topic`, which may be `None` if there is only one target.
     fn plan(
         &self,
         script: &Script,
@@ -98,7 +99,7 @@ impl Lowering<'_> {
             }
         }
         if !self.is_legacy() {
-            // A time column has lost the name of its table on its way down to the scan.
+            // Restore the table name, which a time column loses when it is pushed down to the scan.
             plan.root.visit_scans(&mut |scan, name| {
                 scan.internal = self.internal.clone();
                 if let Some(ScanTime::Event(time)) = &mut scan.time
@@ -176,8 +177,8 @@ impl Lowering<'_> {
     }
 }
 
-/// For a target without a key: deduplication waits for the watermark, so that it revises nothing.
-/// Returns a warning if the rows are revised all the same.
+/// For a target without a key: makes deduplication wait for the watermark, so that the output is
+/// append-only. Returns a warning if the query still updates its rows.
 fn prefer_append(root: &mut Relation, target: &Text) -> Option<Refusal> {
     let mut appending = root.clone();
     if appending.require_append(target, "").is_err() {
@@ -198,7 +199,7 @@ fn prefer_append(root: &mut Relation, target: &Text) -> Option<Refusal> {
     None
 }
 
-/// True if the results of an aggregation have the key of the table anyway.
+/// True if `root` is an aggregation whose results already have the sink's key.
 fn has_key(root: &Relation, sink: &Sink) -> bool {
     let Operator::Aggregate(aggregate) = &root.operator else {
         return false;

@@ -1,5 +1,5 @@
-//! The aggregation whose results are those of the job: the bounds of the window, all groups, and
-//! then the other columns of SELECT.
+//! Builds an aggregation that writes a job's results directly. Its columns are the window bounds,
+//! all group keys, and then the other columns of SELECT.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,9 @@ use super::query::Target;
 use super::window::window_column;
 
 impl Grouped<'_> {
-    /// `None` if the SELECT needs a projection above its aggregation. If only a name is the reason,
-    /// it gets the bounds of the window as its first columns.
+    /// Builds the aggregation that writes the job's results, or returns `None` if it needs a
+    /// projection above it. If only a column name requires that, prepends the window bounds to
+    /// `select`.
     pub fn results(
         &self,
         select: &mut Select,
@@ -22,7 +23,7 @@ impl Grouped<'_> {
         target: Target<'_>,
     ) -> Result<Option<Aggregate>, Refusal> {
         let lowering = self.lowering;
-        // A result has the bounds of its window, however the query spells its names.
+        // Results include the window bounds however names are spelled, except in older jobs.
         let keeps_bounds = |expr: &Expr| self.window.is_some() && lowering.meaning.corrects(expr);
         let mut items = Vec::from_iter(select.items().cloned());
         for (item, name) in items.iter_mut().zip(target.names) {
@@ -42,7 +43,7 @@ impl Grouped<'_> {
         {
             return Ok(None);
         }
-        // Results have a column of this name. Only an aggregate of a flat query may replace it.
+        // `revision` is a built-in result column. Only an aggregate of a flat query may replace it.
         let is_reserved = |it: &&Item| {
             it.name() == "revision"
                 && (!lowering.is_flat
@@ -57,7 +58,8 @@ impl Grouped<'_> {
         match self.clone().into_results(&items, select) {
             Err(refusal) if refusal.needs_projection || !target.names.is_empty() => Ok(None),
             Ok(_) if self.selects_only_groups(select, input) => Ok(None),
-            // The projection reports the error, unless its columns get other names.
+            // Leave duplicate names to the projection, which renames the columns or reports an
+            // error.
             Ok(_)
                 if has_clash(&items)
                     && target.names.is_empty()
@@ -70,7 +72,7 @@ impl Grouped<'_> {
         }
     }
 
-    /// True if there is no aggregate, not even a misspelled one.
+    /// True if the SELECT has no aggregate, not even a call that could be a misspelled one.
     fn selects_only_groups(&self, select: &Select, input: &Relation) -> bool {
         let is_plain = |item: &Item| {
             let has_bound = item.expr.nodes().any(|it| window_column(it).is_some());
@@ -105,7 +107,7 @@ impl Grouped<'_> {
         })
     }
 
-    /// The name that a group has in SELECT, or else that of its field.
+    /// The result name of a group key: its name in SELECT, or else its field name.
     fn result_name(&self, key: &Expr, items: &[Item]) -> Result<String, Refusal> {
         let is_key = |item: &&Item| self.lowering.is_same(&item.expr, key);
         let may_name =
@@ -117,7 +119,7 @@ impl Grouped<'_> {
             .map(Item::name)
             .or_else(|| key.path_name());
         let name = name.ok_or_else(|| Refusal::default().needs_projection())?;
-        // The group is in the result even if SELECT leaves it out, so its name is taken.
+        // The key is in the result even if SELECT omits it, so no other column may take its name.
         let Some(Item {
             expr,
             alias: Some(alias),
@@ -132,7 +134,7 @@ impl Grouped<'_> {
             "GROUP BY reads '{name}' as a column of the input, not as this alias"
         ));
         let refusal = refusal.suggest(format!("write {} in GROUP BY", expr.text().text));
-        // A projection above the aggregation can give the name another meaning.
+        // If the aliased expression is valid, a projection above can resolve the name clash.
         let is_valid = expr
             .nodes()
             .any(|it| it.is_aggregate() || self.group_of(it).is_some());
@@ -153,7 +155,7 @@ impl Grouped<'_> {
                 self.group_of(&item.expr),
                 expression.text.as_str(),
             );
-            // Every result has these two.
+            // Skip the group keys, `window_start` and `window_end`, which every result already has.
             let is_bound = self.window.is_some() && WINDOW_COLUMNS[..2].contains(&field);
             if is_bound && item.alias().is_none_or(|it| it == field)
                 || group.is_some_and(|it| it.name == name)
@@ -180,8 +182,8 @@ impl Grouped<'_> {
         Ok(columns)
     }
 
-    /// An expression over the columns of a result. The groups and the bounds of the window get the
-    /// names that they have there; the arguments of aggregates stay as they are.
+    /// Lowers an expression over the result columns. Group keys and window bounds are replaced by
+    /// their result names; the arguments of aggregates are unchanged.
     fn over_results(&self, expr: &Expr, items: &[Item]) -> Result<Scalar, Refusal> {
         let rewritten = expr.rewritten(&mut |node, is_alone| {
             let name = match (

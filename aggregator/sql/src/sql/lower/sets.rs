@@ -77,8 +77,8 @@ impl Lowering<'_> {
     }
 }
 
-/// `left EXCEPT right` or `left INTERSECT right`, as `word` says. With ALL, the copies of a row
-/// are numbered, so that each counts as a row of its own.
+/// Lowers `left EXCEPT right` or `left INTERSECT right`, depending on `word`. With ALL, duplicate
+/// rows are numbered, so that each counts separately.
 fn compared(
     lowering: &Lowering<'_>,
     left: Relation,

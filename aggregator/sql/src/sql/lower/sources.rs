@@ -19,15 +19,15 @@ use super::query::{Target, rename};
 use super::using::Merged;
 use super::window::declared;
 
-/// The names that the columns of a SELECT have in its relation: without their table, if it has only
-/// one.
+/// Rewrites the column references of a SELECT to the names used in its input relation. With a
+/// single table, these are unqualified.
 pub struct Spelling<'t> {
     pub has_joins: bool,
     /// The columns of USING, once FROM is lowered.
     pub merged: Merged,
-    /// The topics, if the plan is for a flat query.
+    /// The topics in FROM, if this is planned as a flat query.
     pub topics: Option<Topics<'t>>,
-    /// The names of the tables as FROM lists them, if they are joined in another order.
+    /// The table names in FROM order if the joins were reordered, and otherwise empty.
     pub listed: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ impl<'t> Spelling<'t> {
         })
     }
 
-    /// See [`Topics::with_window`]. This is for the expressions after all joins.
+    /// Applies [`Topics::with_window`] to an expression that is evaluated after all joins.
     pub fn with_window(&self, expr: &Expr, missing: Missing) -> Result<Expr, Refusal> {
         self.topics.map_or(Ok(expr.clone()), |it| {
             it.with_window(expr, usize::MAX, missing)
@@ -62,13 +62,13 @@ impl<'t> Spelling<'t> {
     }
 }
 
-/// An expression over the records of one table.
+/// Rewrites the columns in `expr` as unqualified fields of a single table's records.
 fn over_records(expr: &Expr) -> Expr {
     expr.replaced(|node| node.is_column().then(|| node.as_field()))
 }
 
 impl Lowering<'_> {
-    /// See [`Relation::go_by`].
+    /// Makes `time` the event time of `relation`. See [`Relation::go_by`].
     pub fn go_by(
         &self,
         spelling: &Spelling<'_>,
@@ -78,13 +78,14 @@ impl Lowering<'_> {
     ) -> Result<i64, Refusal> {
         match spelling.topics {
             Some(topics) => topics.go_by(relation, self.without_parentheses(time)),
-            // The later of the times of the joined rows.
+            // `_time` is already the event time of such a join: the later of its rows' times.
             None if time.is("_time") && relation.is_joined_in_time() => Ok(0),
             None => Ok(relation.go_by(&self.scalar(time), usage)?),
         }
     }
 
-    /// `is_aggregated` says that the aggregation forms the windows of the table function.
+    /// Lowers FROM and WHERE. If `is_aggregated`, the aggregation assigns the windows of the first
+    /// table's window function, so no operator is added for them here.
     pub fn from(
         &mut self,
         select: &Select,
@@ -132,7 +133,7 @@ impl Lowering<'_> {
                 &join.word.place(),
                 &format!("a FROM with more than {JOINS_MAX} joins"),
             )?;
-            // The fields of a declaration cannot hold them.
+            // The YAML fields of a flat query cannot hold that many joins.
             if self.is_flat {
                 return Err(Refusal::default());
             }
@@ -191,7 +192,7 @@ impl Lowering<'_> {
         let predicate = predicate
             .map(|it| spelling.with_window(&it, missing))
             .transpose()?;
-        // The aggregation of a flat query forms its windows after the filter.
+        // A flat aggregation assigns its windows after the filter, so WHERE cannot read them.
         let reads_window = predicate
             .iter()
             .flat_map(Expr::columns)
@@ -213,7 +214,7 @@ impl Lowering<'_> {
         is_aggregated: bool,
     ) -> Result<Relation, Refusal> {
         self.count(before)?;
-        // In a plain statement, a subquery is `SELECT *` from a topic.
+        // In a flat query, a subquery can only be `SELECT *` from a topic, so unwrap it.
         let whole = table.whole_topic().filter(|_| self.is_flat);
         let inner = whole.map_or(table, |it| &it.from.table);
         let mut relation = match (&inner.source, &table.hint) {
@@ -306,7 +307,8 @@ impl Lowering<'_> {
         Ok(Relation::scan(table.scan()?, &name.text, name))
     }
 
-    /// A strict pattern, with the columns of PARTITION BY and MEASURES.
+    /// Lowers MATCH_RECOGNIZE to a strict pattern that outputs the PARTITION BY and MEASURES
+    /// columns.
     fn matches(
         &self,
         mut input: Relation,

@@ -68,7 +68,7 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    /// Takes the columns that a star leaves out of its projection `all` over `input`.
+    /// Removes the columns listed in `* EXCEPT` from `all`, the star's projection over `input`.
     fn exclude(
         &self,
         all: &mut Project,
@@ -109,7 +109,7 @@ impl Lowering<'_> {
         }
     }
 
-    /// Beside GROUP BY, writes out each `*` over tables whose columns are known.
+    /// In a SELECT with GROUP BY, expands each `*` over tables whose columns are known.
     pub(super) fn write_out_stars(
         &self,
         select: &mut Select,
@@ -121,7 +121,7 @@ impl Lowering<'_> {
         {
             return Ok(());
         }
-        // Aliases go by the positions of the items, which are about to change.
+        // Expand aliases first: they refer to items by position, and the positions will change.
         let (scope, items) = (input.scope(), Vec::from_iter(select.items().cloned()));
         expand_all(
             select.expressions_mut().into_iter().map(|it| it.0),
@@ -180,7 +180,7 @@ impl Lowering<'_> {
     }
 }
 
-/// As in Flink, a column without an alias gets a number if its name is taken.
+/// Returns `name`, with a number appended as in Flink if `project` already has such a column.
 pub(super) fn free_name(project: &Project, name: &str) -> String {
     let numbered = (0..).map(|number| format!("{name}{number}"));
     let mut names = std::iter::once(name.to_owned()).chain(numbered);

@@ -1,8 +1,9 @@
 //! Takes the subqueries out of the expressions of a SELECT.
 //!
-//! Each is lowered by itself, with parameters in place of its outer columns. A call of those
-//! columns takes its place, so the SELECT is lowered like any other: `x IN (SELECT … o.id)` becomes
-//! `$select0(x, o.id)`. `apply.rs` then replaces each call by a join.
+//! Each subquery is lowered separately, with parameters in place of its outer columns. It is
+//! replaced by a placeholder call with those columns as arguments, so the SELECT is lowered like
+//! any other: `x IN (SELECT … o.id)` becomes `$select0(x, o.id)`. `apply.rs` then replaces each
+//! call by a join.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +21,13 @@ use super::legacy::unsupported_correlation;
 use super::limit::whole_number;
 use super::query::Target;
 
-/// The subqueries of a statement. A call has the position of its subquery.
+/// The subqueries of a statement. The placeholder call `$select0` refers to `all[0]`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subqueries {
     pub all: Vec<LoweredSubquery>,
-    /// The parameter of each [`Binding::Outer`].
+    /// The parameter name for each [`Binding::Outer`] number.
     names: BTreeMap<usize, String>,
-    /// The parameters and the joined inputs so far. Each has its number in its name.
+    /// Counters of the parameters and joined inputs so far, used to generate unique names.
     parameters: usize,
     pub partners: usize,
 }
@@ -34,14 +35,14 @@ pub(super) struct Subqueries {
 #[derive(Clone, Debug)]
 pub(super) struct LoweredSubquery {
     pub test: Test,
-    /// `None` for a LATERAL subquery, which is the right input of its join.
+    /// The lowered rows. `None` for a LATERAL subquery, which is lowered as its join's right input.
     pub rows: Option<Relation>,
-    /// The names of the call's last arguments.
+    /// The parameter names, which correspond to the last arguments of the placeholder call.
     pub parameters: Vec<String>,
     pub written: Subquery,
-    /// The parenthesis before the query.
+    /// The subquery's opening parenthesis.
     pub open: Word,
-    /// The calls that have been joined: the text of each, the joined input, and the value.
+    /// The placeholder calls already joined, for reuse: call text, joined input's name, and value.
     pub joined: Vec<(String, String, Scalar)>,
 }
 
@@ -50,8 +51,8 @@ pub(super) struct LoweredSubquery {
 pub(super) enum Test {
     Value,
     Exists,
-    /// `operand operator ANY (…)`. IN and ALL are written with it. The values of the operand are
-    /// the first arguments of the call.
+    /// `operand operator ANY (…)`. IN and ALL are rewritten to this form. The operand's values are
+    /// the first arguments of the placeholder call.
     Any {
         operator: BinaryOperator,
         /// True where NULL has the same effect as FALSE.
@@ -59,7 +60,7 @@ pub(super) enum Test {
     },
 }
 
-/// A subquery, and the test that the node around it applies.
+/// A subquery, and the test that its enclosing expression applies to it.
 struct Tested<'e> {
     query: &'e Expr,
     test: Test,
@@ -91,7 +92,8 @@ impl Lowering<'_> {
             expand_aliases(select)?;
             return self.block(select, target);
         }
-        // The aggregation at the root of a job cannot have a join above it.
+        // A subquery in the results needs a join above the aggregation, which then cannot be the
+        // root.
         target.takes_results &= !select.results().any(Expr::has_subquery);
         let mut numbers = Vec::new();
         for (expr, is_filter) in select.expressions_mut() {
@@ -109,7 +111,7 @@ impl Lowering<'_> {
         self.apply_subqueries(relation)
     }
 
-    /// Puts the parameters of the subqueries around a SELECT in the place of its outer values.
+    /// Replaces the outer references in a SELECT by the parameters of its enclosing subqueries.
     pub(super) fn put_parameters(&self, select: &mut Select) -> Result<(), Refusal> {
         for item in select
             .items_mut()
@@ -148,8 +150,8 @@ impl Lowering<'_> {
         })
     }
 
-    /// `is_filter` says that the expression keeps rows, so that NULL has the effect of FALSE.
-    /// `numbers` are those of the SELECT's subqueries so far.
+    /// Replaces each subquery in `expr` by a placeholder call. `is_filter` is true if `expr`
+    /// filters rows, so that NULL acts as FALSE. `numbers` collects the SELECT's subquery numbers.
     fn with_calls(
         &mut self,
         expr: &Expr,
@@ -174,7 +176,7 @@ impl Lowering<'_> {
             .iter()
             .map(|it| self.with_calls(it, false, numbers));
         let (operand, open) = (operand.collect::<Result<_, _>>()?, tested.query.word());
-        // GROUP BY finds its expressions in SELECT by their calls.
+        // Reuse the number of an identical subquery, so that GROUP BY keys match SELECT items.
         let same = numbers.iter().copied().find(|number| {
             let known = &self.subqueries.all[*number];
             known.test == tested.test && known.written.spelling == subquery.spelling
@@ -192,8 +194,8 @@ impl Lowering<'_> {
         })
     }
 
-    /// Names the parameters of a subquery and returns its number. Without a test it is LATERAL, and
-    /// is lowered with its FROM.
+    /// Registers a subquery, names its parameters and returns its number. `test` is `None` for a
+    /// LATERAL subquery, which is lowered later, with the FROM clause.
     fn add_subquery(
         &mut self,
         subquery: &Subquery,
@@ -242,7 +244,7 @@ impl Lowering<'_> {
     }
 }
 
-/// `None` unless the node is a subquery, or tests one.
+/// Recognises a scalar subquery or an EXISTS, IN, ANY or ALL test. `None` for any other node.
 fn tested(node: &Expr, is_filter: bool) -> Result<Option<Tested<'_>>, Refusal> {
     let alone = |query, test| {
         Ok(Some(Tested {
@@ -293,7 +295,7 @@ fn tested(node: &Expr, is_filter: bool) -> Result<Option<Tested<'_>>, Refusal> {
     }))
 }
 
-/// The values of `(a, b)`, or else the one value.
+/// Splits a row `(a, b)` into its values. Any other operand is a single value.
 pub(super) fn values_in(operand: &Expr) -> Vec<Expr> {
     let operand = operand.unnested();
     let row = operand
@@ -302,7 +304,7 @@ pub(super) fn values_in(operand: &Expr) -> Vec<Expr> {
     row.unwrap_or_else(|| vec![operand.clone()])
 }
 
-/// The comparison of a sign, and its opposite.
+/// Parses a comparison sign into its operator and the negation of that operator.
 pub fn operators(sign: &str) -> Option<(BinaryOperator, BinaryOperator)> {
     use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
     Some(match sign {
@@ -316,7 +318,7 @@ pub fn operators(sign: &str) -> Option<(BinaryOperator, BinaryOperator)> {
     })
 }
 
-/// A query without the clauses that cannot change what an expression asks of it.
+/// Copies a subquery without an ORDER BY or LIMIT that cannot affect the enclosing expression.
 fn without_order(query: &Query, is_of_exists: bool) -> Query {
     let mut query = query.clone();
     if let Some(tail) = query.tail_mut().filter(|it| it.offset.is_none()) {

@@ -1,4 +1,4 @@
-//! The columns of `JOIN … USING`. Each becomes an equality, and one column in place of two.
+//! The columns of `JOIN … USING`. Each yields an equality, and merges two columns into one.
 
 use streamgauge_formats::decode::naming::InputName;
 use streamgauge_logical_plan::declaration::{COLUMNS_MAX, JoinKind};
@@ -7,20 +7,20 @@ use streamgauge_logical_plan::syntax::{Binding, Expr, JoinClause, Refusal, Word}
 
 use super::Lowering;
 
-/// The merged columns of a FROM clause, in the order of `*`.
+/// The columns merged by USING in a FROM clause, in the order in which `*` lists them.
 #[derive(Default)]
 pub struct Merged(Vec<MergedColumn>);
 
 struct MergedColumn {
     name: String,
-    /// The qualified columns that it replaces.
+    /// The qualified input columns that this merged column replaces.
     replaced: Vec<Expr>,
-    /// The columns that COALESCE takes its value from.
+    /// The columns that supply the value. If there are several, COALESCE combines them.
     values: Vec<Expr>,
 }
 
 impl Merged {
-    /// Adds the columns of a join of `right` after the inputs `left`, and returns its equalities.
+    /// Merges the USING or NATURAL columns of a join, and returns the equalities for its condition.
     pub fn add(
         &mut self,
         join: &JoinClause,
@@ -65,12 +65,13 @@ impl Merged {
         Ok(equalities)
     }
 
-    /// The value of a merged column, if this is its unqualified name.
+    /// If `column` is the unqualified name of a merged column, returns the expression for its
+    /// value.
     pub(super) fn resolved(&self, column: &Expr) -> Option<Expr> {
         Some(column.with_root(self.find(column)?.value(&column.word())))
     }
 
-    /// An alias, where [`Merged::resolved`] would otherwise change the name of a column of SELECT.
+    /// The alias that preserves a SELECT column's name if [`Merged::resolved`] makes it a COALESCE.
     pub(super) fn alias_of(&self, expr: &Expr) -> Option<Word> {
         self.find(expr)
             .filter(|it| expr.is_path() && it.values.len() > 1)
@@ -110,7 +111,7 @@ impl MergedColumn {
     }
 }
 
-/// The columns of a NATURAL JOIN.
+/// The column names that both sides of a NATURAL JOIN share.
 fn common_columns(
     left: &[InputName],
     right: &[InputName],
@@ -135,7 +136,7 @@ fn common_columns(
     Ok(common)
 }
 
-/// The input that declares a column, or else the only one without a schema.
+/// The name of the only input that declares column `name`, or else of the only schemaless one.
 fn owner<'i>(left: &'i [InputName], name: &str, word: &Word) -> Result<&'i str, Refusal> {
     let declares = |input: &&InputName| input.schema.columns.iter().any(|own| own == name);
     let mut owners = Vec::from_iter(left.iter().filter(declares));

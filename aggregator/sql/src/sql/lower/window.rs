@@ -12,7 +12,7 @@ use super::Lowering;
 
 const DAY_MS: i64 = 86_400_000;
 
-/// The years 2000 to 2039 in seconds. A zone's offsets in them decide whether it can have windows.
+/// The years 2000 to 2039 in Unix seconds. Windows are checked against a zone's offsets in them.
 const RECENT_SECONDS: std::ops::Range<i64> = 946_684_800..2_208_988_800;
 
 /// Reads a group window, such as `HOP(order_time, INTERVAL '10' SECOND, INTERVAL '1' MINUTE)`.
@@ -63,8 +63,8 @@ fn usage(kind: WindowFunction, name: &Word) -> Refusal {
 }
 
 impl Lowering<'_> {
-    /// Reads `TUMBLE_START(…)` and the like, which must have the arguments of the window in GROUP
-    /// BY. Returns the name of the window's column. `None` for any other expression.
+    /// Resolves `TUMBLE_START(…)` and similar calls to the name of a window column. The arguments
+    /// must match the window in GROUP BY. Returns `None` for any other expression.
     pub(super) fn auxiliary(
         &self,
         call: &Expr,
@@ -110,7 +110,7 @@ fn auxiliary_function(call: &Expr) -> Option<(WindowFunction, &'static str)> {
     ))
 }
 
-/// The column of a window that a node such as `window_end` or `TUMBLE_START(…)` stands for.
+/// The window column that a node such as `window_end` or `TUMBLE_START(…)` refers to.
 pub(crate) fn window_column(node: &Expr) -> Option<&'static str> {
     match node.names().pop() {
         Some(name) => WINDOW_COLUMNS
@@ -120,7 +120,8 @@ pub(crate) fn window_column(node: &Expr) -> Option<&'static str> {
     }
 }
 
-/// The window as a declaration has it. As in Flink, a week begins on the weekday of the epoch.
+/// Converts an SQL window call to a declaration's window. As in Flink, a week begins on the weekday
+/// of the Unix epoch.
 pub fn declared(
     window: &WindowCall,
     offset_ms: i64,
@@ -170,11 +171,11 @@ pub fn declared(
     };
     let in_utc = Window {
         kind,
-        // Flink takes offsets of either sign; only the rest after whole periods matters.
+        // Flink accepts offsets of either sign; only the offset modulo the period matters.
         offset_ms: offset_ms.rem_euclid(period_ms),
         time_zone: None,
     };
-    // Only windows of whole days take the zone of their job.
+    // The job's time zone applies only if the window period is a whole number of days.
     aligned(
         in_utc,
         &window.name,
@@ -182,7 +183,7 @@ pub fn declared(
     )
 }
 
-/// Aligns a window with the clocks of a zone.
+/// Aligns a window to local time in `zone`. Fails if it does not fit the zone's clock changes.
 fn aligned(window: Window, name: &Word, zone: Option<&str>) -> Result<Window, Refusal> {
     let Some(zone) = zone else {
         return Ok(window);
@@ -231,7 +232,7 @@ fn aligned(window: Window, name: &Word, zone: Option<&str>) -> Result<Window, Re
     })
 }
 
-/// Refuses the step of a series if it has days, and those of the zone differ in length.
+/// Rejects a series step in days or weeks if clock changes make the zone's days differ in length.
 pub(super) fn check_step(step: &Expr, name: &Word, zone: Option<&str>) -> Result<(), Refusal> {
     let has_days = step.has_keyword(&["DAY", "DAYS", "WEEK", "WEEKS"]);
     let Some(zone) = zone.filter(|it| has_days && common_offset(it, DAY_MS).is_none()) else {
@@ -243,7 +244,7 @@ pub(super) fn check_step(step: &Expr, name: &Word, zone: Option<&str>) -> Result
     Err(refusal.suggest("select start + n * INTERVAL '1' DAY FROM generate_series(0, 30) AS n"))
 }
 
-/// The remainder of a zone's offsets after whole periods, if all have the same.
+/// The zone's UTC offset modulo `period_ms`, or `None` if that varies within `RECENT_SECONDS`.
 fn common_offset(zone: &str, period_ms: i64) -> Option<i64> {
     let zone = TimeZoneDatabase::bundled().get(zone).ok()?;
     let start = Timestamp::from_second(RECENT_SECONDS.start).ok()?;

@@ -1,13 +1,14 @@
-//! Decides which records of a stream have a final answer in the tables, and holds the others back.
+//! Decides for which stream records a table lookup is final, and holds the others back.
 //!
-//! In merge, a row meets the versions that arrive until the watermark passes it. So the runtime
-//! looks ahead at the ends of the streams. Once the tables have been read after that, the records
-//! before those ends are *admitted*, and the watermark that the ends will give is the *horizon*. An
-//! admitted record up to the horizon gets the row that merge would give it if it were read at once.
+//! In merge, a row is joined with the table versions that arrive before the watermark passes it. So
+//! the runtime first reads the end offsets of the streams. Once the tables have been read after
+//! that, the records before those offsets are *admitted*, and the watermark that those offsets will
+//! produce is the *horizon*. An admitted record up to the horizon gets the row that merge would
+//! give it if it were read immediately.
 //!
-//! The latest records of a live stream are beyond the horizon. They wait in their topic until it
-//! has passed them, unless a result would wait with them: they are read, and go to merge, when the
-//! horizon passes the end of a window or stands still.
+//! The latest records of a live stream are beyond the horizon. They stay unread until it has passed
+//! them, unless that would delay a result: when the horizon passes the end of a window or stalls,
+//! they are read and sent to merge.
 
 use std::collections::VecDeque;
 
@@ -18,25 +19,26 @@ use streamgauge_protocol::batch::{BatchRecords, RecordRef};
 
 use crate::combine::Combiner;
 
-/// Records wait for a horizon that stands still for at most this long.
+/// The longest time for which records are held back after the horizon stops advancing.
 const STALL_MS: i64 = 200;
-/// Records wait for at most so many looks at the end of their partition.
+/// The most end offsets queued per partition. Beyond this, the oldest records stop waiting.
 const ENDS_MAX: usize = 1_024;
-/// So many records at the end of a batch tell its time, if they are no larger than this.
+/// A batch's event time is sampled from this many final records, skipping oversized ones.
 const SAMPLED_RECORDS: usize = 16;
 const SAMPLED_BYTES_MAX: usize = 64 << 10;
 
-/// What is known of the unread records of a stream's partition.
+/// Look-ahead state for the unread records of one stream partition.
 #[derive(Debug)]
 pub(super) struct Ahead {
-    /// The ends that may not be read up to yet, each with the latest time so far.
+    /// Observed end offsets that are not yet readable, each with the latest event time seen by
+    /// then.
     ends: VecDeque<(i64, i64)>,
     end: i64,
     newest_ms: i64,
 }
 
 impl Combiner {
-    /// The latest event time among the last records of a batch, as far as it moves the watermark.
+    /// The latest event time among a batch's last records, ignoring times too far in the future.
     pub fn last_time(&self, source: i32, records: &BatchRecords, now_ms: i64) -> Option<i64> {
         let skipped =
             (records.header().records_count.max(0) as usize).saturating_sub(SAMPLED_RECORDS);
@@ -64,8 +66,9 @@ impl Combiner {
             .max()
     }
 
-    /// Says that a stream's partition has records up to `end`, of which one has this time. Until
-    /// [`Combiner::stop_looking_ahead`], it is read only as far as [`Combiner::admit`] allows.
+    /// Records that a stream partition extends to offset `end`, and has a record at `time_ms`.
+    /// Until [`Combiner::stop_looking_ahead`], it is read only as far as [`Combiner::admit`]
+    /// allows.
     pub fn look_ahead(&mut self, source: i32, end: i64, time_ms: Option<i64>) {
         let (Some(broadcasting), Some(state)) =
             (&mut self.broadcasting, self.sources.get_mut(&source))
@@ -94,7 +97,7 @@ impl Combiner {
         }
     }
 
-    /// Lets all records be read as they come.
+    /// Removes the read limits that `look_ahead` has set on the stream partitions.
     pub fn stop_looking_ahead(&mut self) {
         if let Some(broadcasting) = &mut self.broadcasting {
             for source in std::mem::take(&mut broadcasting.ahead).into_keys() {
@@ -103,13 +106,14 @@ impl Combiner {
         }
     }
 
-    /// Call this after the ends of the tables were looked at, and none had records to read. Returns
-    /// when to call it again if records wait, which they do only if they `may_wait`.
+    /// Advances the horizon and admits stream records. Call this when no table has readable
+    /// records. If records are held back, which needs `may_wait`, returns the time at which to call
+    /// it again.
     pub fn admit(&mut self, may_wait: bool, now_ms: i64) -> Option<i64> {
         let (broadcasting, tree) = (self.broadcasting.as_mut()?, self.job.tree.as_ref()?);
         let is_table = |source: &i32| self.job.is_table(*source);
         let mut tables = self.sources.iter().filter(|(source, _)| is_table(source));
-        // An open transaction can keep a table from being complete.
+        // Require idle tables, since an open transaction can leave a table incomplete.
         let are_read = tables.all(|(_, table)| table.state.idle);
         let bounds = self.sources.iter().filter_map(|(number, source)| {
             if is_table(number) {
@@ -137,7 +141,8 @@ impl Combiner {
                 next.is_some_and(|window| window.is_closed_at(horizon))
             });
         let stalls_at_ms = broadcasting.advanced_at_ms.saturating_add(STALL_MS);
-        // Any other stream would wait for the watermark of these.
+        // Hold records back only if all streams await table versions: any other stream would be
+        // delayed by their watermark.
         let mut streams = tree.inputs.iter().enumerate().filter(|it| !it.1.is_table);
         let waits = may_wait
             && !is_due

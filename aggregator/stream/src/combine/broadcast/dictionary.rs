@@ -1,4 +1,4 @@
-//! Numbers the keys of a table. A short key lies in its entry, so that finding it reads one place.
+//! Assigns numbers to a table's keys. Short keys are inline, so a lookup reads one memory location.
 
 use std::hash::BuildHasher;
 use std::hint::black_box;
@@ -8,12 +8,12 @@ use hashbrown::HashTable;
 use streamgauge_common::value::Value;
 use streamgauge_formats::decode::cell::Cell;
 
-/// In the last byte of an entry, with the length: any other bytes than a text.
+/// Flag on the length in an entry's last byte: the inline key is raw bytes, not a text.
 const SHORT_BYTES: u8 = 0x80;
-/// The entry has the hash, and the place of the bytes in [`Dictionary::long`].
+/// The last byte of a long key's entry, which holds its hash and range in [`Dictionary::long`].
 const LONG: u8 = 0xff;
 
-/// Gives encoded keys the numbers from 0 on.
+/// Maps encoded keys to consecutive numbers, starting at 0.
 #[derive(Debug, Default)]
 pub struct Dictionary {
     entries: HashTable<Entry>,
@@ -24,16 +24,17 @@ pub struct Dictionary {
 #[derive(Debug)]
 #[repr(align(32))]
 struct Entry {
-    /// A short text is as in its [`Cell`].
+    /// An inline key, or a reference to a long one. A short text has the layout of its [`Cell`].
     key: [u8; 16],
     known: Known,
 }
 
-/// What an entry has of its key.
+/// The data that a dictionary stores for a key.
 #[derive(Debug, Clone, Copy)]
 pub struct Known {
     pub number: u32,
-    /// The row that the key finds from this time on. That saves most lookups a cache miss.
+    /// The key's latest row, valid from time `from`. Storing it here saves most lookups a cache
+    /// miss.
     pub row: u32,
     pub from: i64,
 }
@@ -47,10 +48,11 @@ impl Dictionary {
         self.entries.allocation_size() + self.long.capacity()
     }
 
-    /// Finds the cells that are short texts, and leaves the other places of `found` as they are.
+    /// Looks up the cells that are short texts. The other elements of `found` are left unchanged.
     pub fn find_texts(&self, cells: &[Cell], found: &mut [Option<Known>]) {
         let hash = |cell: &Cell| self.hasher.hash_one(cell.bits());
-        // This reads no entry. The next loop does nothing else, so its cache misses overlap.
+        // Locate the entries without reading them, then prefetch them in a tight loop so that the
+        // cache misses overlap.
         let candidates = cells.iter().map(|it| self.entries.find(hash(it), |_| true));
         let candidates = Vec::from_iter(candidates);
         let first_bytes = candidates.iter().flatten().map(|entry| entry.key[0]);
@@ -73,7 +75,7 @@ impl Dictionary {
         found.map(|entry| entry.known)
     }
 
-    /// Finds or adds a key of less than 16 MiB. A new one finds no row at any time.
+    /// Finds or adds a key of less than 16 MiB. A new entry has no cached row.
     pub fn entry(&mut self, key: &[u8]) -> &mut Known {
         let short = short(key);
         let (hash, number) = (self.hash(key, short), self.entries.len() as u32);
@@ -129,7 +131,7 @@ impl Entry {
     }
 }
 
-/// The cell of an encoded key that is one short text.
+/// Converts an encoded key to a cell, if the key is a single short text.
 #[inline]
 pub(super) fn short_text(key: &[u8]) -> Option<Cell> {
     Cell::of_short_text(text_of(key)?)

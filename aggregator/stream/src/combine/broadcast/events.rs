@@ -1,8 +1,8 @@
-//! Takes events through their lookups and projections where no aggregate takes partials, and sends
-//! the rows that are left as [joined events](streamgauge_physical_plan::tree::JOINED_EVENT).
+//! Runs lookups and projections on events that are not pre-aggregated, and sends the resulting rows
+//! as [joined events](streamgauge_physical_plan::tree::JOINED_EVENT).
 //!
-//! The rows are encoded as in merge, so they may have any columns. As in `join.rs`, an event about
-//! which anything is unusual is left undecided, and sent as it is.
+//! Rows use merge's encoding, so they may have any columns. As in `join.rs`, an event that hits any
+//! special case is left undecided, and sent unjoined.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,19 +22,19 @@ use super::rows::{Found, Rows};
 use super::tables::Table;
 use crate::combine::Combiner;
 
-/// Events are joined together, up to this number or size.
+/// Deferred events are joined as a batch once they reach this count or `DEFERRED_BYTES_MAX`.
 const DEFERRED_MAX: Knob<usize> = Knob {
     production: 256,
     test: 5,
 };
 const DEFERRED_BYTES_MAX: usize = 256 << 10;
-/// Merge joins the events that would grow by more than this.
+/// An event that joining would enlarge by more than this is sent unjoined, for merge to join.
 const GROWTH_BYTES_MAX: usize = 8 << 10;
 
-/// The events of one source partition that wait to be joined. It is empty between two folds.
+/// The events of one source partition that are waiting to be joined. Empty between folds.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
-    /// The internal partition and the position of each, and whether it follows a gap.
+    /// For each event: its internal partition, its position, and whether it follows a gap.
     heads: Vec<(i32, Position, bool)>,
     payloads: RowList,
 }
@@ -59,7 +59,8 @@ impl Combiner {
             && (self.sources.get(&source)).is_some_and(|it| it.next_offset < it.admitted_to)
     }
 
-    /// Takes an event that is on time. [`Combiner::send_deferred`] must follow in the same fold.
+    /// Queues an on-time event for joining. [`Combiner::send_deferred`] must follow in the same
+    /// fold.
     pub(in crate::combine) fn defer(&mut self, partition: i32, event: &Event<'_>) {
         let Some(deferred) = self.broadcasting.as_mut().map(|it| &mut it.deferred) else {
             return self.append_event(partition, event);
@@ -73,7 +74,7 @@ impl Combiner {
         }
     }
 
-    /// Sends the deferred events in their order, joined or as they are.
+    /// Joins the deferred events where possible, and sends them in their original order.
     pub(in crate::combine) fn send_deferred(&mut self) {
         let Some(broadcasting) = &mut self.broadcasting else {
             return;
@@ -106,7 +107,8 @@ impl Combiner {
         }
     }
 
-    /// The outcome and the row of each event. `None` if merge must look up all of them.
+    /// Joins the events, returning an outcome and a row for each. `None` if merge must join them
+    /// all.
     fn join_events(&mut self, events: &Deferred) -> Option<(Vec<Outcome>, RowList)> {
         let (job, source) = (Arc::clone(&self.job), events.heads.first()?.1.partition);
         let (tree, state) = (job.tree.as_ref()?, self.sources.get(&source)?);
@@ -143,8 +145,8 @@ impl Combiner {
 }
 
 impl Joining<'_> {
-    /// Returns a row for each event, which is empty unless the event still counts. `inputs` has the
-    /// table of each lookup among the steps.
+    /// Runs the projections and lookups in `steps`. Returns a row per event, which is empty if the
+    /// event is filtered or undecided. `inputs` has the table of each lookup step.
     fn take_steps(
         &mut self,
         steps: &[usize],
@@ -196,8 +198,8 @@ impl Joining<'_> {
         next
     }
 
-    /// The lookup result of each left row; `None` if it has no key or does not count. The keys are
-    /// encoded first, so that the cache misses of their lookups overlap.
+    /// Looks up each left row. The result is `None` if it has no key, or is filtered or undecided.
+    /// All keys are encoded first, so that the cache misses of the lookups overlap.
     fn find(
         &mut self,
         node: &Node,
@@ -258,7 +260,7 @@ impl Joining<'_> {
             out.extend_from_slice(left);
             match right {
                 Some(columns) => out.extend_from_slice(columns),
-                // A NULL is one zero byte.
+                // Pad the right side with NULLs, each encoded as one zero byte.
                 None => out.resize(out.len() + node.slots[1].len(), 0),
             }
             Some(right.is_some() || join.kind.keeps_left())
@@ -271,8 +273,8 @@ impl Joining<'_> {
         next
     }
 
-    /// Has `write` append the row of each event that counts. It returns whether the row is kept, or
-    /// `None` to leave the event to merge.
+    /// Calls `write` to append the row of each remaining event, and updates the event's outcome.
+    /// `write` returns whether the row is kept, or `None` to leave the event to merge.
     fn emit(&mut self, mut write: impl FnMut(usize, &mut Vec<u8>) -> Option<bool>) -> RowList {
         let mut rows = RowList::default();
         for (event, outcome) in self.outcomes.iter_mut().enumerate() {
@@ -296,20 +298,20 @@ impl Joining<'_> {
 }
 
 impl Deferred {
-    /// The size that the rows of an event may have.
+    /// The size limit for the rows computed from an event.
     fn bytes_max(&self, event: usize) -> usize {
         (self.payloads.get(event).len() + GROWTH_BYTES_MAX).min(ROW_BYTES_MAX)
     }
 }
 
-/// An empty row as the node evaluates it in merge.
+/// An empty row for evaluating `node`, with the same settings as in merge.
 fn loaded<'r>(tree: &Tree, node: &Node) -> Loaded<'r> {
     let mut row = Loaded::new(node.names.len(), tree.nulls_bad_values);
     row.has_current_planner = true;
     row
 }
 
-/// False if a value has become NULL since the last call. Merge counts those.
+/// False if a bad value was replaced by NULL since the last call. Merge must count such values.
 fn has_no_bad_values(row: &Loaded<'_>) -> bool {
     !row.row.take_counts()
 }

@@ -1,7 +1,7 @@
-//! Takes a block of a stream's records through the lookups and projections below an aggregate.
+//! Runs a block of stream records through the lookups and projections below an aggregate.
 //!
-//! A record is left undecided, and goes to merge as an event, if anything about it is unusual. So
-//! dead letters, late records and rows with several partners are those of merge.
+//! A record that hits any special case is left undecided, and sent to merge as an event. So only
+//! merge handles dead letters, late records and rows with several matches.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -20,12 +20,12 @@ use super::dictionary::{Known, short_text};
 use super::rows::{Found, Rows};
 use super::tables::Table;
 
-/// A block at the aggregate. Records that a step has dropped are filtered.
+/// A joined block, ready for the aggregate. Records dropped by a step are marked as filtered.
 pub(in crate::combine) struct Joined<'c> {
     pub readings: Readings<'c>,
-    /// The number of each record's value in the table of the first lookup.
+    /// For each record, the dictionary number of its join key in the first lookup's table.
     pub values: Vec<Option<u32>>,
-    /// The internal partition of each record's event, if that table knows it.
+    /// The internal partition of each record's event, if the first lookup's table has cached it.
     pub routes: Vec<Option<u16>>,
     pub verdicts: Verdicts,
 }
@@ -38,7 +38,7 @@ struct Joining<'c> {
     verdicts: Verdicts,
 }
 
-/// `times` are the event times, and `outcomes` those of the scan.
+/// Runs a block through the steps of `way`, given its event `times` and the scan's `outcomes`.
 pub(super) fn join<'c>(
     (tree, way): (&Tree, &Broadcast),
     tables: &BTreeMap<usize, Table>,
@@ -59,7 +59,7 @@ pub(super) fn join<'c>(
         verdicts: Vec::new(),
     };
     let columns = events.columns().iter().map(|cells| {
-        // The block has a heap of its own for what is computed.
+        // Leave computed cells undecided: they point into a heap that the new block does not share.
         joining.block.require(cells, |cell, _| !cell.is_computed());
         joining.as_in_rows(cells.clone())
     });
@@ -104,7 +104,7 @@ pub(super) fn join<'c>(
 }
 
 impl<'c> Joining<'c> {
-    /// A column as it is once it has been encoded in a row, which drops trailing zeros.
+    /// Normalises a column as encoding it in a row would, which drops trailing zeros.
     fn as_in_rows(&mut self, mut cells: Column<'c>) -> Column<'c> {
         let fits =
             |cell: &Cell, _: &Heaps<'_>| cell.is_whole() && cell.is_exact() || cell.is_text();
@@ -161,8 +161,8 @@ impl<'c> Joining<'c> {
         self.verdicts.push((Some(node), verdicts.collect()));
     }
 
-    /// Returns the columns of the joined rows. Each step is a short loop over all records, so that
-    /// their cache misses overlap.
+    /// Performs one lookup, and returns the columns of the joined rows. Each step is a short loop
+    /// over all records, so that their cache misses overlap.
     fn look_up(
         &mut self,
         (at, node): (usize, &Node),
@@ -180,7 +180,8 @@ impl<'c> Joining<'c> {
         for (column, slot) in node.slots[1].iter().enumerate() {
             self.block.fields[*slot] = self.gather(rows, &found, &texts, column).into();
         }
-        // Until the left rows are padded, those without a partner count as filtered.
+        // Mark unmatched left rows as filtered. For a left join, they are restored and padded
+        // below.
         let lefts = join.kind.keeps_left().then(|| self.block.outcomes.clone());
         for ((outcome, hit), found) in self.block.outcomes.iter_mut().zip(&mut hits).zip(&found) {
             *hit = hit.map(|_| *found != Found::Nothing);
@@ -210,8 +211,8 @@ impl<'c> Joining<'c> {
         columns.collect()
     }
 
-    /// For each record: the entry of its key in the table, the key if that is a short text, and
-    /// `Some` if the record counts and its key is not NULL.
+    /// Looks up each record's join key. Returns three lists: the key's dictionary entry, the key if
+    /// it is a short text, and `Some` if the record is still kept and its key is not NULL.
     fn find_values(
         &mut self,
         key: &JoinKey,
@@ -268,7 +269,8 @@ impl<'c> Joining<'c> {
         (values, texts, has_keys)
     }
 
-    /// A column of the rows that were found by these keys.
+    /// Collects one column of the matched rows. `keys` supplies the cells that repeat the lookup
+    /// key.
     fn gather(&mut self, rows: &Rows, found: &[Found], keys: &[Cell], column: usize) -> Vec<Cell> {
         let mut cells = Vec::from_iter(found.iter().map(|found| match found {
             Found::Row(row) => rows.cell(*row, column),

@@ -1,4 +1,4 @@
-//! Reads the tables of a job from their topics again: after a restart, and on a remote worker.
+//! Reloads a job's broadcast tables from their topics, after a restart or on a remote worker.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ use super::tables::{Fallback, TABLE_BYTES_MAX, Table, Tables};
 use super::{Broadcasting, table_inputs};
 use crate::combine::{Combiner, CombinerConfig};
 
-/// The records of a table that merge has.
+/// The offset ranges of a table that merge has received, and their summary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableExtent {
     pub input: usize,
-    /// By source partition.
+    /// The offset range of each of the table's source partitions.
     pub offsets: Vec<(i32, Range<i64>)>,
     pub summary: TableSummary,
 }
 
-/// See the top of this file. It can go on to later extents of the same tables.
+/// Rebuilds table copies from their topics. It can be reused for later extents of the same tables.
 #[derive(Debug)]
 pub struct TableLoader {
-    /// Makes the same events of the records as the job's combiner did.
+    /// A private combiner that turns the records into the same events as the job's combiner did.
     combiner: Combiner,
     pub tables: Tables,
     pub extents: Vec<TableExtent>,
-    /// By input: the bytes that were read for these extents.
+    /// The number of bytes read for the current extents, indexed by input.
     read_bytes: Vec<usize>,
 }
 
@@ -53,7 +53,7 @@ impl TableLoader {
         }
     }
 
-    /// Says how far to read. No later lookup is before `watermark`.
+    /// Sets the extents to read. No later lookup may be for a time before `watermark`.
     pub fn seek(&mut self, extents: Vec<TableExtent>, watermark: i64) {
         let plan = Arc::clone(&self.combiner.job);
         let mut offsets = extents.iter().flat_map(|extent| &extent.offsets);
@@ -97,7 +97,7 @@ impl TableLoader {
         })
     }
 
-    /// Takes a committed batch. An error has the id of a schema to fetch before it is passed again.
+    /// Loads a committed batch. `Err` has the id of a schema to fetch before retrying the batch.
     pub fn add_batch(&mut self, source: i32, batch: &Bytes) -> Result<(), i32> {
         if let Some(bytes) = self.read_bytes.get_mut(split_source(source).0) {
             *bytes += batch.len();
@@ -114,7 +114,7 @@ impl TableLoader {
             },
             Err(_) => self.give_up(source, Fallback::Unreadable),
         }
-        // Merge has the dead letters.
+        // Discard the combiner's output, since merge already has these dead letters.
         self.combiner.encoded_bytes = 0;
         for internal in &mut self.combiner.internals {
             internal.builder.take_records();
@@ -129,19 +129,19 @@ impl TableLoader {
         }
     }
 
-    /// Drops the table that has this source partition.
+    /// Drops the rows of the table that `source` belongs to, so that merge does its lookups.
     pub fn give_up(&mut self, source: i32, cause: Fallback) {
         if let Some(table) = self.tables.write().get_mut(&split_source(source).0) {
             table.give_up(cause);
         }
     }
 
-    /// The tables as far as they are read. They serve lookups only after [`TableLoader::verify`].
+    /// The tables as loaded so far. They serve lookups only after [`TableLoader::verify`].
     pub fn tables(&self) -> &Tables {
         &self.tables
     }
 
-    /// Call this when nothing is unread. It drops the tables that differ from merge's.
+    /// Drops the tables that differ from merge's. Call this once all extents have been read.
     pub fn verify(&mut self) {
         let mut tables = self.tables.write();
         for extent in &self.extents {

@@ -1,17 +1,17 @@
 //! Broadcast joins: combine looks a stream's records up in its own copy of a small table. It folds
 //! them into partials if an aggregate follows, and otherwise sends the joined rows.
 //!
-//! Merge still gets all records of the table, and still has the lookup. Combine joins only those
-//! records of which it knows merge's answer, and sends any other as an event. So the results are
-//! those of merge, and combine can drop its copy at any time.
+//! Merge still receives all records of the table, and still has the lookup operator. Combine joins
+//! a record only if it is certain of merge's result, and sends any other as an event. So the
+//! results equal merge's, and combine can drop its copy at any time.
 //!
 //! - `admission.rs` says when an answer is final.
 //! - `rows.rs` has the versions. `join.rs` looks up a block for an aggregate, and `events.rs` the
 //!   events for any other operator.
 //! - `loader.rs` reads the tables again, and checks them against the `summary.rs` of merge's.
 //!
-//! A partial or a joined row goes to the internal partition that would get the events of its
-//! records. After a crash, a record is therefore covered or not, whichever way it took and takes.
+//! A partial or a joined row goes to the same internal partition as its records' events would. So
+//! after a crash, offset ranges show whether a record was sent, whether joined or not.
 
 mod admission;
 mod dictionary;
@@ -46,32 +46,33 @@ pub use summary::TableSummary;
 use tables::Table;
 pub use tables::{Fallback, Tables};
 
-/// The result for each record of a node's conditions, or with `None` of a lookup.
+/// Per-record results of each step: `Some(node)` for that node's conditions, `None` for a lookup.
 type Verdicts = Vec<(Option<usize>, Vec<Option<bool>>)>;
 
-/// The part of a combiner that does lookups.
+/// A combiner's state for broadcast joins.
 #[derive(Debug)]
 pub(super) struct Broadcasting {
     tables: Tables,
-    /// The tables as of the last flush.
+    /// The extents of the tables at the last flush.
     extents: Vec<TableExtent>,
-    /// True in a [`TableLoader`].
+    /// True if this combiner belongs to a [`TableLoader`].
     is_loading: bool,
     ahead: BTreeMap<i32, Ahead>,
     horizon: i64,
     advanced_at_ms: i64,
-    /// What merge would have counted since the last flush: by node, and with `None` the lookups.
+    /// Rows kept and dropped since the last flush, to report to merge: by node, or `None` for
+    /// lookups.
     counts: BTreeMap<Option<usize>, Passage>,
     earliest_ms: Option<i64>,
     deferred: Deferred,
 }
 
-/// The part of a pre-aggregate's start that is about lookups.
+/// The broadcast join state from which a pre-aggregator starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LookupStart {
     pub extents: Vec<TableExtent>,
     horizon: i64,
-    /// By source partition: the offsets up to which it is admitted, and may be read.
+    /// The `admitted_to` and `readable_to` offsets of each source partition.
     offsets: BTreeMap<i32, (i64, i64)>,
     #[serde(skip)]
     pub tables: Option<Tables>,
@@ -92,7 +93,7 @@ impl Broadcasting {
         }
     }
 
-    /// The latest event time that has a final answer in the tables of a way.
+    /// The latest event time for which the lookups of `way` are final.
     fn horizon_of(&self, way: &Broadcast) -> i64 {
         match way.awaits_versions {
             true => self.horizon,
@@ -100,7 +101,8 @@ impl Broadcasting {
         }
     }
 
-    /// Counts joined records, of which the earliest that merge would have got has this time.
+    /// Adds the verdicts of joined records to the counts. `earliest_ms` is the earliest event time
+    /// that merge would have received for them.
     fn count(&mut self, verdicts: &Verdicts, records: Range<usize>, earliest_ms: i64) {
         self.earliest_ms = Some(self.earliest_ms.unwrap_or(earliest_ms).min(earliest_ms));
         for (node, verdicts) in verdicts {
@@ -123,8 +125,9 @@ fn table_inputs(plan: &Plan) -> BTreeSet<usize> {
 }
 
 impl Combiner {
-    /// What a [`TableLoader`] must read for a combiner whose sources were just assigned. `stored`
-    /// has the summaries in merge's ledgers, by source partition. A table without one is left out.
+    /// The extents that a [`TableLoader`] must read after the sources have been assigned. `stored`
+    /// has the summaries in merge's ledgers, by source partition. A non-empty table without a
+    /// matching summary is omitted.
     pub fn stored_tables(
         &self,
         start_offset: impl Fn(i32) -> i64,
@@ -151,8 +154,8 @@ impl Combiner {
         extents.collect()
     }
 
-    /// Begins to do lookups. Call this before anything is read, once the loader has read the
-    /// [stored tables](Combiner::stored_tables).
+    /// Enables broadcast joins with the loader's tables. Call this before reading any record, once
+    /// the loader has read the [stored tables](Combiner::stored_tables).
     pub fn use_tables(&mut self, mut loader: TableLoader) -> Tables {
         loader.verify();
         for input in table_inputs(&self.job) {
@@ -168,7 +171,7 @@ impl Combiner {
         loader.tables
     }
 
-    /// True if some stream has all its tables here.
+    /// True if at least one stream has usable copies of all its tables in this combiner.
     pub fn does_lookups(&self) -> bool {
         let (Some(broadcasting), Some(tree)) = (&self.broadcasting, &self.job.tree) else {
             return false;
@@ -203,7 +206,7 @@ impl Combiner {
         join::join((tree, way), &tables, events, times, outcomes)
     }
 
-    /// Remembers the internal partition of the events that have a value of this table.
+    /// Caches the internal partition for events whose join key has number `value` in this table.
     pub(super) fn note_route(&self, input: usize, value: u32, partition: u16) {
         let tables = self.broadcasting.as_ref().map(|it| it.tables.read());
         let table = tables.as_ref().and_then(|tables| tables.get(&input));
@@ -212,7 +215,7 @@ impl Combiner {
         }
     }
 
-    /// See [`Broadcasting::count`].
+    /// Counts joined records for reporting to merge. See [`Broadcasting::count`].
     pub(super) fn count_joined(&mut self, joined: &Joined<'_>, records: Range<usize>, time: i64) {
         if let Some(broadcasting) = &mut self.broadcasting {
             broadcasting.count(&joined.verdicts, records, time);
@@ -227,12 +230,12 @@ impl Combiner {
         }
     }
 
-    /// Adds the event of a table's record to the copy. Returns false if merge is not to get it.
+    /// Applies a table record's event to the local copy. Returns true if it must also go to merge.
     pub(super) fn note_version(&mut self, event: &Event<'_>, covered_max: i64) -> bool {
         let (Some(broadcasting), Some(tree)) = (&self.broadcasting, self.job.tree.as_ref()) else {
             return true;
         };
-        // The loader has read what any internal partition has.
+        // Skip offsets below `covered_max`, which the loader has already applied.
         if event.position.offset >= covered_max {
             let mut tables = broadcasting.tables.write();
             if let Some(table) = tables.get_mut(&split_source(event.position.partition).0) {
@@ -242,7 +245,7 @@ impl Combiner {
         !broadcasting.is_loading
     }
 
-    /// The tables as far as they are read now.
+    /// The current read positions and summaries of the tables.
     fn table_extents(&self) -> Vec<TableExtent> {
         let Some(broadcasting) = &self.broadcasting else {
             return Vec::new();
@@ -277,7 +280,7 @@ impl Combiner {
         broadcasting.extents = extents;
     }
 
-    /// Tells merge what it would have counted of the joined records.
+    /// Sends merge an event with the lookup and filter counts of the records joined here.
     pub(super) fn send_counts(&mut self) {
         let (Some(broadcasting), Some(internal)) =
             (&mut self.broadcasting, self.internals.first_mut())
@@ -308,7 +311,7 @@ impl Combiner {
         });
     }
 
-    /// `None` if the combiner has no tables.
+    /// The broadcast state for a pre-aggregator of `partitions`. `None` if there are no tables.
     pub(super) fn lookup_start(&self, partitions: &[i32]) -> Option<LookupStart> {
         let (broadcasting, mut extents) = (self.broadcasting.as_ref()?, self.table_extents());
         let dropped = broadcasting.tables.fallbacks();
@@ -325,7 +328,7 @@ impl Combiner {
         })
     }
 
-    /// Prepares the combiner of a pre-aggregator, once it has its sources.
+    /// Applies the broadcast state to a pre-aggregator's combiner, after its sources are assigned.
     pub(super) fn begin_lookups(&mut self, start: LookupStart) {
         for (partition, offsets) in start.offsets {
             if let Some(source) = self.sources.get_mut(&partition) {

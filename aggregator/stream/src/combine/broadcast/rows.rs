@@ -1,8 +1,8 @@
-//! The versions of a table, as cells or encoded. A lookup gives the row that `state/table` would
-//! give for a record that is on time, or says that it is not sure.
+//! The row versions of a broadcast table, as cells or encoded. A lookup returns the row that
+//! `state/table` would return for an on-time record, or `Found::Unsure`.
 //!
-//! Merge forgets a deleted key when the watermark passes the deletion. So where versions come out
-//! of order around a deletion, its answer depends on when they came, and this copy gives none.
+//! Merge forgets a deleted key when the watermark passes the deletion. So if versions arrive out of
+//! order around a deletion, its result depends on their timing, and this copy returns `Unsure`.
 
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
@@ -17,26 +17,26 @@ use super::dictionary::{Dictionary, Known, short_text};
 use super::row_list::RowList;
 use super::summary::TableSummary;
 
-/// Merge looks up the values that more keys have had.
+/// If more keys than this have had the same join value, its lookups are left to merge.
 const HOLDERS_MAX: usize = 8;
-/// A version is not inserted in front of more than so many.
+/// The most later versions that inserting an out-of-order version may shift.
 const SHIFTED_MAX: usize = 1_024;
-/// Old versions are dropped after at least so many new ones.
+/// The minimum number of new versions between two prunings of old ones.
 const PRUNED_MIN: Knob<usize> = Knob {
     production: 4_096,
     test: 4,
 };
 
-/// Up to so many different short rows are stored only once, which keeps them in the CPU's cache.
+/// The most distinct short rows that are deduplicated, which keeps them in the CPU cache.
 const SHARED_ROWS_MAX: Knob<usize> = Knob {
     production: 4_096,
     test: 4,
 };
 const SHARED_BYTES_MAX: usize = 256;
-/// In place of an encoded column: [`Cell::LOOKUP_KEY`]. No column begins with this byte.
+/// The byte that encodes a [`Cell::LOOKUP_KEY`] column. No real column begins with it.
 const KEY_MARK: u8 = 255;
 
-/// In place of a row: the version fails a filter, or has no value to be found by.
+/// The row number of a version that fails a filter or has no join value.
 const HIDDEN: u32 = u32::MAX - 1;
 const DELETED: u32 = u32::MAX;
 
@@ -46,49 +46,49 @@ pub struct Rows {
     width: usize,
     numbers: Dictionary,
     keys: Vec<Key>,
-    /// Set unless lookups go by the keys.
+    /// An index on the join value. `None` if lookups use the table's primary key.
     index: Option<Index>,
-    /// For each value that lookups go by: 1 more than the internal partition of its events, or 0.
+    /// For each join value number: the internal partition of its events plus 1, or 0 if unknown.
     routes: Vec<AtomicU16>,
     has_routes: AtomicBool,
     cells: Vec<Cell>,
     pub heap: Heap,
-    /// Set if events are joined with the rows.
+    /// The rows in encoded form. Present only if this table is used to produce joined events.
     encoded: Option<RowList>,
     row_count: u32,
-    /// The rows that several versions may have, by their columns.
+    /// Maps encoded columns to a row number, so that identical versions share one row.
     shared: Dictionary,
-    /// The number of versions, now and after old ones were last dropped.
+    /// The current number of versions, and (`pruned_to`) the number after the last pruning.
     versions: usize,
     pruned_to: usize,
-    /// Versions that are valid before this time may be missing.
+    /// Lookups before this time are `Unsure`, since the versions valid then may be missing.
     sure_from: i64,
-    /// The earliest of the times that stand in for missing event times.
+    /// The earliest substitute time given to a version without an event time.
     written_from: i64,
     /// True if merge has versions that the topic has lost.
     is_partial: bool,
-    /// True if a key has had versions in several partitions, whose order no reader can repeat.
+    /// True if a key has had versions in several partitions, so their order is not reproducible.
     is_mixed: bool,
     /// The number of keys whose latest row is not known.
     doubts: usize,
-    /// See [`TableSummary::rows`].
+    /// The sum of the checksums of each key's latest row. See [`TableSummary::rows`].
     checksum: u64,
 }
 
 #[derive(Debug, Default)]
 struct Index {
     values: Dictionary,
-    /// For each value, the keys that have had it.
+    /// For each join value, the numbers of the keys that have had it.
     holders: Vec<SmallVec<u32, 4>>,
 }
 
 #[derive(Debug)]
 struct Key {
-    /// In the order of their times. Only the last one can be a deletion.
+    /// The key's versions, sorted by time. Only the last one can be a deletion.
     versions: SmallVec<Version, 1>,
-    /// Like [`Rows::sure_from`].
+    /// Lookups of this key before this time are `Unsure`, as with [`Rows::sure_from`].
     sure_from: i64,
-    /// That of the last version; 0 for a deletion.
+    /// The checksum of the latest version; 0 for a deletion.
     checksum: u64,
     source: i32,
 }
@@ -97,7 +97,7 @@ struct Key {
 struct Version {
     time: i64,
     row: u32,
-    /// The number of the value that finds it.
+    /// The dictionary number of this version's join value.
     value: u32,
 }
 
@@ -113,7 +113,7 @@ pub struct Change<'a> {
 
 #[derive(Clone, Copy)]
 pub enum Content<'a> {
-    /// The columns, and the value that finds them unless that is the key.
+    /// The encoded columns, and the join value if lookups do not use the primary key.
     Row(&'a [u8], &'a [u8]),
     Hidden,
     Deleted,
@@ -152,7 +152,7 @@ impl Rows {
         }
     }
 
-    /// Approximate memory.
+    /// The approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
         let of_index = self.index.as_ref().map_or(0, |index| {
             index.values.bytes() + index.holders.capacity() * size_of::<SmallVec<u32, 4>>()
@@ -165,12 +165,12 @@ impl Rows {
             + spilled * 2 * size_of::<Version>()
     }
 
-    /// See [`TableSummary::rows`].
+    /// The checksum for [`TableSummary::rows`], or `None` if some key's latest row is unknown.
     pub fn checksum(&self) -> Option<u64> {
         (self.doubts == 0).then_some(self.checksum)
     }
 
-    /// Returns false if no lookup is sure any more.
+    /// Adds a version of a key. Returns false if this copy can no longer be trusted for any lookup.
     pub fn put(&mut self, change: &Change<'_>, deleted_ms: &mut i64) -> bool {
         let (time, number) = (change.time, self.numbers.entry(change.key).number);
         if number as usize == self.keys.len() {
@@ -192,7 +192,7 @@ impl Rows {
         if was_deleted {
             key.versions.pop();
         }
-        // Merge may have a later row of the key under a deletion.
+        // In a partial copy, merge may have had a later row of this key that a deletion hides.
         let lacks_rows = self.is_partial && (was_deleted || key.versions.is_empty());
         let is_sure = !lacks_rows || time >= *deleted_ms;
         let (was_in_doubt, at) = (key.sure_from == i64::MAX, key.after(time));
@@ -208,7 +208,7 @@ impl Rows {
                         *deleted_ms = last.map_or(*deleted_ms, |it| it.time.max(*deleted_ms));
                         key.checksum = 0;
                     }
-                    // The oldest version also answers the lookups before its time.
+                    // Keep the oldest version, since it also serves lookups before its time.
                     Some(_) if key.versions.len() == 1 && time > i64::MIN => {}
                     Some(last) if last.time == time => _ = key.versions.pop(),
                     _ => {}
@@ -281,7 +281,7 @@ impl Rows {
         row
     }
 
-    /// Now and then drops the versions that were replaced by this time.
+    /// Drops the versions superseded at `watermark`, but only once enough have accumulated.
     pub fn prune(&mut self, watermark: i64) {
         let held = self.versions.max(self.row_count as usize);
         if held < 2 * self.pruned_to.max(self.keys.len()) + PRUNED_MIN.get() {
@@ -294,7 +294,7 @@ impl Rows {
         let encoded = self.encoded.as_mut().map(std::mem::take);
         (self.row_count, self.versions) = (0, 0);
         for key in &mut self.keys {
-            // The row under a deletion tells whether a later version is in order.
+            // Keep the row before a deletion, to check whether later versions arrive in order.
             let is_replaced = |it: &Version| it.time <= watermark && it.row != DELETED;
             let replaced = key.versions.partition_point(is_replaced).saturating_sub(1);
             key.versions.drain(..replaced);
@@ -321,8 +321,8 @@ impl Rows {
         self.sure_from = self.sure_from.max(watermark);
     }
 
-    /// Compares rows that were read from the topic, and whose versions have the checksum `history`,
-    /// with what merge has. Returns false if they are of no use.
+    /// Checks rows reloaded from the topic against merge's summary. `history` is the checksum of
+    /// all reloaded versions. Returns false if the rows cannot be used.
     pub fn verify(&mut self, history: u64, of_merge: &TableSummary) -> bool {
         let rows = self.checksum().zip(of_merge.rows);
         let has_same_rows = rows.map(|(own, wanted)| own == wanted);
@@ -334,12 +334,12 @@ impl Rows {
         has_same_rows == Some(true)
     }
 
-    /// The values that lookups go by.
+    /// The dictionary of join values, which are the primary keys unless there is an index.
     pub fn values(&self) -> &Dictionary {
         self.index.as_ref().map_or(&self.numbers, |it| &it.values)
     }
 
-    /// `value` is from [`Rows::values`].
+    /// Finds the row that is valid at `time` for `value`, an entry of [`Rows::values`].
     #[inline]
     pub fn find(&self, value: Option<Known>, time: i64, has_gaps: bool) -> Found {
         let value = match value {
@@ -360,7 +360,7 @@ impl Rows {
         let mut all = all.map(|key| self.find_in(*key, value, time, has_gaps));
         match all.find(|found| *found != Found::Nothing) {
             None => Found::Nothing,
-            // Merge makes a row of each pair.
+            // Leave a record with several matches to merge, which emits a row for each.
             Some(_) if all.any(|found| found != Found::Nothing) => Found::Unsure,
             Some(only) => only,
         }
@@ -398,10 +398,11 @@ impl Rows {
         Some(self.encoded.as_ref()?.get(row as usize))
     }
 
-    /// The internal partition of the events that have this value, if it is known.
+    /// The cached internal partition for events with this join value, if any.
     #[inline]
     pub fn route(&self, value: u32) -> Option<u16> {
-        // A job with one task has none, and is spared the cache miss.
+        // Check the flag first, which saves a cache miss in a single-task job, where no routes are
+        // set.
         if !self.has_routes.load(Ordering::Relaxed) {
             return None;
         }

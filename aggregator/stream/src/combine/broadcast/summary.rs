@@ -1,5 +1,5 @@
-//! The summary of a table's versions, by which a copy that is read from the topic proves that it
-//! has what merge has. Offset counts carry it into merge's checkpoints.
+//! A summary of a table's versions, used to verify that a copy reloaded from the topic matches
+//! merge's table. It is sent with the offset counts, and stored in merge's checkpoints.
 //!
 //! ```text
 //! position signed | history u64 LE | has rows u8, rows u64 LE | newest, deleted signed
@@ -16,15 +16,15 @@ pub struct TableSummary {
     pub position: i64,
     /// The sum of the checksums of all versions.
     pub(super) history: u64,
-    /// The same for the latest row of each key that is not deleted, if those are known.
+    /// The sum of the checksums of each live key's latest row, or `None` if any is unknown.
     pub rows: Option<u64>,
-    /// The latest time of a version.
+    /// The greatest event time of any version.
     pub newest_ms: i64,
-    /// The latest time of a row that was deleted.
+    /// The greatest event time of any deleted row.
     pub(super) deleted_ms: i64,
     /// True if compaction had removed records before they were read.
     pub(super) has_gaps: bool,
-    /// True once the table has outgrown its bound, so that no restart reads it in vain.
+    /// True once the table has exceeded its size limit, so that a restart does not reload it.
     pub(super) is_too_large: bool,
 }
 
@@ -67,7 +67,7 @@ impl TableSummary {
     }
 }
 
-/// The checksum of a version's event. Summaries are stored, so it must not change.
+/// The checksum of a version's event. Summaries are persisted, so the algorithm must not change.
 pub(super) fn checksum(time_ms: i64, payload: &[u8]) -> u64 {
     // The finalizer of SplitMix64.
     let mix = |mut word: u64| {

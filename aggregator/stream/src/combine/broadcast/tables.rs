@@ -14,23 +14,23 @@ use streamgauge_physical_plan::tree::{Kind, Loaded, Tree, Upsert};
 use super::rows::{Change, Content, Rows};
 use super::summary::{TableSummary, checksum};
 
-/// The most memory of one table, and the most bytes of its topic that are read to restore it.
+/// The limit on one table's memory, and on the bytes read from its topic to reload it.
 pub const TABLE_BYTES_MAX: Knob<usize> = Knob {
     production: 128 << 20,
     test: 16 << 10,
 };
 
-/// A handle to the tables, by their inputs. Clones are equal.
+/// A shared handle to the table copies, keyed by input. Only clones of one handle compare equal.
 #[derive(Clone, Default)]
 pub struct Tables(Arc<RwLock<BTreeMap<usize, Table>>>);
 
 pub struct Table {
-    /// Its position is set only where it is sent.
+    /// The table's summary. `summary_at` fills in its `position` when it is sent.
     pub summary: TableSummary,
     pub rows: Result<Rows, Fallback>,
 }
 
-/// Why merge does all lookups in a table.
+/// The reason why a table's copy was dropped, leaving all its lookups to merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Fallback {
     #[error("the table takes more than 128 MiB")]
@@ -52,7 +52,7 @@ impl Tables {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Approximate memory.
+    /// The approximate memory usage of all tables, in bytes.
     pub fn bytes(&self) -> usize {
         let tables = self.read();
         let rows = tables.values().flat_map(|table| &table.rows);
@@ -65,7 +65,7 @@ impl Tables {
         tables.values_mut().for_each(|table| table.give_up(cause));
     }
 
-    /// The inputs whose rows were dropped.
+    /// The inputs whose table copies were dropped, each with the reason.
     pub fn fallbacks(&self) -> Vec<(usize, Fallback)> {
         let cause = |(input, table): (&usize, &Table)| Some((*input, *table.rows.as_ref().err()?));
         self.read().iter().filter_map(cause).collect()
@@ -87,7 +87,8 @@ impl PartialEq for Tables {
 impl Eq for Tables {}
 
 impl Table {
-    /// `None` unless the input is the table of a lookup.
+    /// Creates an empty copy for `input`. Returns `None` unless that input is the table of a
+    /// lookup.
     pub fn new(tree: &Tree, input: usize) -> Option<Table> {
         let node = tree.nodes.get(tree.scans.get(input)?.parent.node)?;
         let Kind::Join(join) = &node.kind else {
@@ -124,7 +125,7 @@ impl Table {
         }
     }
 
-    /// Takes the event of a record, as merge's lookup does. No later lookup is before `watermark`.
+    /// Applies a record's event as merge's lookup does. No later lookup may be before `watermark`.
     pub fn put(&mut self, tree: &Tree, event: &Event<'_>, watermark: i64) {
         let position = event.position;
         let scan = &tree.scans[split_source(position.partition).0];
@@ -185,7 +186,7 @@ impl Table {
     }
 }
 
-/// The only upsert of an event, with its key and its row.
+/// Decodes an event's single upsert, and returns it with its key and its row.
 fn parts_of(payload: &[u8]) -> Option<(Upsert<'_>, &[u8], &[u8])> {
     let upsert = Upsert::decode(&mut Reader::new("event", payload)).ok()?;
     let mut reader = Reader::new("version", upsert.bytes);

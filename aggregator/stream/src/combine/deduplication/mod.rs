@@ -1,9 +1,8 @@
 //! Drops the events that cannot win a deduplication, before they reach the internal topic.
 //!
-//! This is one pass over the events of a large flush, whichever thread or broker has encoded them.
-//! An event is dropped only if merge gets a strictly better one with the same key, in this batch or
-//! an earlier one. Merge decides all else: ties, out-of-order events, and rows whose expressions
-//! fail.
+//! This is one pass over the events of a large flush, whichever thread or broker encoded them. An
+//! event is dropped only if merge gets a strictly better one with the same key, in this batch or an
+//! earlier one. Merge handles the rest: ties, out-of-order events, and rows whose expressions fail.
 //!
 //! The table of best rows is a cache, and may be cleared between any two flushes. While it has rows
 //! of earlier flushes, batches carry a
@@ -28,45 +27,45 @@ use streamgauge_physical_plan::tree::Tree;
 use super::Combiner;
 use rule::{Contenders, Rule};
 
-/// A smaller flush is sent as it is.
+/// Flushes smaller than this are sent without deduplication.
 const FLUSH_BYTES_MIN: Knob<usize> = Knob {
     production: 16 << 10,
     test: 64,
 };
-/// The tables are freed after this long without a larger flush.
+/// The cache is freed if no flush has been deduplicated for this long.
 const UNUSED_MS_MAX: u64 = 10_000;
 const TABLE_BYTES_MAX: usize = 128 << 20;
-/// The memory of a key with the table's spare room, beside the bytes of a long one.
+/// The estimated memory per key, including spare capacity, but not a long key's heap bytes.
 const KEY_BYTES: usize = 160;
-/// So many events are examined at a time, since their computed rows and keys can be far larger.
+/// The number of events examined at a time, limited as their rows and keys can be far larger.
 const EXAMINED_EVENTS_MAX: Knob<usize> = Knob {
     production: 256,
     test: 7,
 };
-/// The gain is measured over so many events.
+/// The number of events in a trial, over which the share of dropped events is measured.
 const TRIAL_EVENTS: Knob<u64> = Knob {
     production: 256 << 10,
     test: 200,
 };
-/// After a trial without gain, the events of so many trials are sent unexamined.
+/// If a trial drops too few events, deduplication pauses for the length of this many trials.
 const REST_TRIALS: u64 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Deduplication {
-    /// By input.
+    /// The cache of best rows for each input, or `None` if the input has no deduplication rule.
     tables: Vec<Option<Table>>,
     bytes_max: usize,
     bytes: usize,
     /// The number of events examined so far, which also gives their order of arrival.
     examined: u64,
-    /// The events examined, and those dropped, in the current trial.
+    /// The numbers of events examined and dropped in the current trial.
     trial: (u64, u64),
-    /// The value of `rows_out` at which a rest ends.
+    /// Deduplication is paused until the combiner's `rows_out` reaches this value.
     rests_to: u64,
     used_at_ms: i64,
-    /// The latest event time that was dropped without a later row of its key.
+    /// An upper bound on the event times dropped under rules that do not send a key's latest row.
     dropped_to: Option<i64>,
-    /// The mark for the batches of this flush.
+    /// The `duplicates_to` mark for the batches of this flush.
     pub mark: Option<i64>,
 }
 
@@ -77,28 +76,28 @@ struct Table {
     rule: Rule,
     keys: IndexMap<Key, Best, RandomState>,
     bytes: usize,
-    /// The size after closed windows were last removed.
+    /// The value of `bytes` after the keys of closed windows were last removed.
     swept_bytes: usize,
 }
 
 #[derive(Debug)]
 struct Best {
-    /// The lowest [`rule::Contender::score`].
+    /// The lowest (best) [`rule::Contender::score`] of this key's rows.
     score: f64,
     /// The event time and the arrival number of the latest row.
     latest: (i64, u64),
 }
 
-/// An event that no earlier one has beaten. A later one of its flush still may.
+/// An event that no earlier event has beaten. A later event in the same flush may still beat it.
 struct Candidate<'a> {
     event: Event<'a>,
-    /// The index of its key, its score and its arrival number; `None` if it is always sent.
+    /// The event's key index, score and arrival number; `None` if the event is always sent.
     contest: Option<(usize, f64, u64)>,
 }
 
 impl Combiner {
-    /// Lets flushes drop the events that cannot win a deduplication, with a cache of so many bytes,
-    /// and 128 MiB at most.
+    /// Enables dropping events that cannot win a deduplication. The cache is limited to
+    /// `bytes_max`, and to 128 MiB.
     pub fn deduplicate(&mut self, bytes_max: usize) {
         let state = &mut self.deduplication;
         state.bytes_max = bytes_max.min(TABLE_BYTES_MAX);
@@ -121,7 +120,8 @@ impl Combiner {
         let Some(tree) = self.job.tree.as_ref().filter(|_| has_rules) else {
             return;
         };
-        // Merge refuses a marked batch that follows the offset ranges of another combiner.
+        // Deduplicate only if all offset ranges are this combiner's: merge rejects a marked batch
+        // that follows another combiner's ranges.
         let mut offset_ranges = self.internals.iter().flat_map(|it| it.sent.values());
         let may_mark = is_sole && offset_ranges.all(|it| it.combiner_id == self.config.combiner_id);
         let is_resting = self.counters.rows_out < state.rests_to;
@@ -174,7 +174,8 @@ impl Deduplication {
         dropped
     }
 
-    /// Enters events of one input into its table, and appends those that may be needed.
+    /// Updates the cache with events of one input, and appends those not yet beaten to
+    /// `candidates`.
     fn examine<'a>(
         &mut self,
         tree: &Tree,
@@ -218,7 +219,8 @@ impl Deduplication {
         candidates.extend(events[next..].iter().map(unexamined));
     }
 
-    /// Sets the mark, and decides which rows the next flush can rely on.
+    /// Sets this flush's mark, evicts cache entries, and pauses deduplication if it drops too
+    /// little.
     fn end_flush(&mut self, rows_out: u64, watermark: i64) {
         let mut remembers = false;
         for table in self.tables.iter_mut().flatten() {
@@ -231,7 +233,8 @@ impl Deduplication {
         let (examined, dropped) = self.trial;
         if examined >= TRIAL_EVENTS.get() {
             self.trial = (0, 0);
-            // A table that outlives its flush gains more once it is warm.
+            // Use a lower threshold for a cache that outlives the flush, as it drops more once
+            // warm.
             if dropped < examined / if remembers { 8 } else { 3 } {
                 self.rests_to = rows_out + REST_TRIALS * TRIAL_EVENTS.get();
             }
@@ -276,7 +279,7 @@ impl Table {
         guesses
     }
 
-    /// Finds or adds a key, and adds its memory to `total_bytes`.
+    /// Finds or adds a key, and returns its index. A new key's memory is added to `total_bytes`.
     fn insert(&mut self, key: &[u8], total_bytes: &mut usize) -> usize {
         let entry = self.keys.entry(SmallVec::from(key));
         let bytes = bytes_of(entry.key());
@@ -317,7 +320,7 @@ fn bytes_of(key: &Key) -> usize {
     KEY_BYTES + usize::from(key.spilled()) * key.len()
 }
 
-/// `None` for the counts of a broadcast join.
+/// The input that an event comes from. `None` for the event with a broadcast join's counts.
 #[inline]
 fn input_of(event: &Event<'_>) -> Option<usize> {
     let source = event.position.partition;

@@ -9,23 +9,24 @@ use streamgauge_common::value::Value;
 use streamgauge_logical_plan::logical::Firing;
 use streamgauge_physical_plan::tree::{Kind, Loaded, Node, Output, Scan, SortKey, Stages, Tree};
 
-/// A larger row or key is left to merge, which may find it too large.
+/// Rows and keys larger than this are left to merge, which may reject them as too large.
 const ROW_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(super) struct Rule {
     /// The nodes from the scan up to the deduplication.
     path: Vec<usize>,
-    /// True if the rows are sorted by event time on that path.
+    /// True if `path` includes a sort by event time.
     is_sorted: bool,
-    /// True if merge needs the latest time of each key, for a TTL that it has or may get. Each
-    /// flush then sends that row too, and relies on no earlier one, which may have expired.
+    /// True if merge needs each key's latest time, for a current or future TTL. Each flush then
+    /// also sends the latest row, and does not rely on earlier flushes, whose rows may have
+    /// expired.
     pub keeps_latest: bool,
-    /// True if the rows get the time of their window on that path.
+    /// True if `path` assigns windows, which replaces each row's time by that of its window.
     pub has_windows: bool,
 }
 
-/// The rows that compete for their keys, in the order of their events.
+/// The keys and scores of the rows that compete in a deduplication, in arrival order.
 #[derive(Default)]
 pub(super) struct Contenders {
     keys: Vec<u8>,
@@ -43,7 +44,7 @@ pub(super) struct Contender {
 type Row<'a> = (u64, Position, &'a [u8]);
 
 impl Rule {
-    /// `None` unless merge is sure to ignore a row that another one beats.
+    /// Builds the rule for a scan. `None` unless merge is certain to ignore its losing rows.
     pub fn of(tree: &Tree, stages: Option<&Stages>, scan: &Scan) -> Option<Rule> {
         if tree.has_legacy_planner || scan.is_changelog() || tree.is_in_table(Some(scan.parent)) {
             return None;
@@ -62,7 +63,7 @@ impl Rule {
                     is_sorted = true;
                     continue;
                 }
-                // With `within`, only merge knows when the period of a key has begun.
+                // Exclude `within`, since only merge knows when a key's period began.
                 Kind::FirstSeen(it) if it.within_ms.is_none() => false,
                 Kind::Rank(it) if it.limit == 1 && !it.takes_retractions && !is_sorted => {
                     it.firing == Firing::Continuous && !it.keeps_first_for_ever()
@@ -80,7 +81,7 @@ impl Rule {
         None
     }
 
-    /// Replaces `out` by the contenders among events whose arrival numbers begin at `first`.
+    /// Computes the keys and scores of `events` into `out`. Their arrival numbers start at `first`.
     pub fn read(&self, tree: &Tree, events: &[Event<'_>], first: u64, out: &mut Contenders) {
         out.keys.clear();
         out.rows.clear();
@@ -92,7 +93,7 @@ impl Rule {
         let Some((node, above)) = path.split_first().map(|it| (&tree.nodes[*it.0], it.1)) else {
             return;
         };
-        // Bad values are errors here, so that their rows reach merge, which counts them.
+        // Treat bad values as errors, so that their rows are not dropped and merge counts them.
         let mut row = Loaded::new(node.names.len(), false);
         row.has_current_planner = true;
         let (mut bytes, mut passed, mut text) = (Vec::new(), Vec::new(), String::new());
@@ -118,7 +119,7 @@ impl Rule {
         self.read_from(tree, above, &Vec::from_iter(rows), out);
     }
 
-    /// Replaces `key` by that of a row of the deduplication, and returns the row's score.
+    /// Writes a row's deduplication key to `key`, and returns its score. `None` leaves it to merge.
     #[inline]
     fn score(
         &self,
@@ -150,13 +151,14 @@ impl Rule {
             value if value.is_number() => (value.to_f64().filter(|it| !it.is_nan())?, false),
             value => (value.instant()?.0 as f64, true),
         };
-        // Numbers and times have no common scale, so they compete apart.
+        // Numbers and times are not comparable, so give them separate keys.
         key.push(is_time.into());
         can_sort(others, row, position).then_some(if first.is_descending { -score } else { score })
     }
 }
 
-/// Appends the row that a node below the deduplication passes on, and returns its position.
+/// Evaluates a node below the deduplication on one row. Appends the output row to `out`, and
+/// returns its position.
 fn pass(
     node: &Node,
     row: &Loaded<'_>,
@@ -191,14 +193,14 @@ fn can_sort(keys: &[SortKey], row: &Loaded<'_>, position: Position) -> bool {
     keys.iter().all(|it| it.value.value(row, position).is_ok())
 }
 
-/// Clears the counts behind the job's warnings, and returns true if the row has added to them.
+/// Clears the row's warning counters, and returns true if any of them was set.
 #[inline]
 fn take_warnings(row: &Loaded<'_>) -> bool {
     row.row.take_counts() | (row.row.estimates.take() > 0) | row.row.take_failures().is_some()
 }
 
 impl Contenders {
-    /// Each row with its key.
+    /// Iterates over the rows, each with its key.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &Contender)> {
         (self.rows.iter()).map(|(key, row)| (&self.keys[key.clone()], row))
     }

@@ -1,9 +1,9 @@
 //! [Pre-aggregates](crate::combine::pre_aggregate) of records that the combiner has not
 //! reached yet, so that several threads can fold one source partition.
 //!
-//! Such a pre-aggregate cannot know the watermark at its first record, and starts from an earlier
-//! one. It could therefore take a late record as on time. So it notes the least event time that it
-//! has folded, and the combiner refuses it unless that time is on time by the true watermark.
+//! Such a pre-aggregate cannot know the watermark at its first record, so it starts from an earlier
+//! one and could treat a late record as on time. It therefore records the least event time that it
+//! has folded, and the combiner rejects it unless that time is on time by the true watermark.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::may_meet_closed_session;
 use crate::combine::pre_aggregate::{PreAggregate, PreAggregator};
 use crate::combine::{CombineError, Combiner};
 
-/// Makes a [`PreAggregateAhead`].
+/// Builds a [`PreAggregateAhead`] from records beyond the combiner's current offset.
 pub struct PreAggregatorAhead {
     pre_aggregator: PreAggregator,
     partition: i32,
@@ -34,16 +34,15 @@ pub struct PreAggregateAhead {
 
 #[derive(Debug, Clone, Copy)]
 struct Extent {
-    /// See `Fold::earliest_ms`.
+    /// The least event time that was folded as on time. See `Fold::earliest_ms`.
     earliest_ms: Option<i64>,
     newest_ms: i64,
-    /// The partial rows; events do not count.
+    /// The number of partial aggregate rows, not counting events.
     rows: usize,
 }
 
 impl PreAggregatorAhead {
-    /// Like [`PreAggregator::read`], for the records from `offset` on. Each call continues the
-    /// last.
+    /// Like [`PreAggregator::read`], from `offset` on. Each call must continue the previous one.
     pub fn read<T>(
         &mut self,
         offset: i64,
@@ -76,13 +75,13 @@ impl PreAggregatorAhead {
 }
 
 impl PreAggregateAhead {
-    /// True if some records are late or unreadable.
+    /// True if some records were left to the job's combiner, for example as late or unreadable.
     pub fn has_leftovers(&self) -> bool {
         self.has_leftovers
     }
 
-    /// False if the job would have had less work without this pre-aggregate. The combiner folds
-    /// more records into each row than a pre-aggregate can, and each further row is work for merge.
+    /// True if this pre-aggregate reduces the job's total work. The combiner folds more records
+    /// into each row than a pre-aggregate can, and each extra row is work for merge.
     pub fn saves_work(&self) -> bool {
         const FREE_ROWS: u64 = 1_024;
         const RECORDS_PER_ROW_MIN: u64 = 16;
@@ -92,7 +91,8 @@ impl PreAggregateAhead {
 }
 
 impl Combiner {
-    /// False if the events or rows of a record depend on the records before it.
+    /// True if a partition may be pre-aggregated ahead of the combiner. This requires that a
+    /// record's events or rows do not depend on earlier records.
     pub fn may_pre_aggregate_ahead(&self, partition: i32) -> bool {
         let (plan, input) = (&*self.job, split_source(partition).0);
         let time = plan.inputs().get(input).and_then(|(_, time)| *time);
@@ -117,7 +117,8 @@ impl Combiner {
         self.job.folding(input).is_some() || is_joined && self.does_lookups()
     }
 
-    /// `None` unless [`Combiner::may_pre_aggregate_ahead`].
+    /// Creates a pre-aggregator for a partition. `None` unless
+    /// [`Combiner::may_pre_aggregate_ahead`].
     pub fn pre_aggregator_ahead(&self, partition: i32) -> Option<PreAggregatorAhead> {
         self.may_pre_aggregate_ahead(partition)
             .then(|| PreAggregatorAhead {
@@ -135,8 +136,8 @@ impl Combiner {
             })
     }
 
-    /// Takes a pre-aggregate as if it read the records. Returns false, and changes nothing, if they
-    /// are not the next ones, or if one that the pre-aggregate has folded may be late.
+    /// Applies a pre-aggregate as if the combiner had read its records. Returns false, and changes
+    /// nothing, if it does not start at the next offset, or if a record folded into it may be late.
     pub fn add_pre_aggregate_ahead(
         &mut self,
         ahead: PreAggregateAhead,

@@ -1,6 +1,6 @@
-//! Makes a row of each record while groups do not recur between two flushes.
+//! Bypasses pre-aggregation, sending one row per record, while groups rarely repeat within a flush.
 //!
-//! The pending rows then save nothing. After a while they are tried again.
+//! Pre-aggregation saves nothing in that case. It is tried again after a number of records.
 
 use streamgauge_aggregates::accumulator::summary::Summary;
 use streamgauge_aggregates::partial::RowTime;
@@ -11,7 +11,8 @@ use super::Fold;
 use crate::combine::Combiner;
 
 impl Combiner {
-    /// Takes those records out of a run whose values fit summaries, and encodes their rows.
+    /// During a bypass, encodes one row per record and removes it from `records`. Records whose
+    /// values do not fit summaries stay there.
     #[inline(never)]
     pub(super) fn bypass(
         &mut self,

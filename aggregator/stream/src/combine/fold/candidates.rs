@@ -1,4 +1,4 @@
-//! Reads only the candidates of an ad hoc top-N, and counts the other records.
+//! Folds only the records that may qualify for an ad hoc top-N, and just counts the others.
 
 use streamgauge_formats::decode::columns::{Columns, Outcome};
 use streamgauge_physical_plan::events::split_source;

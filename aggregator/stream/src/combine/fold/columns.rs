@@ -1,8 +1,8 @@
-//! Folds records that are [decoded already](streamgauge_formats::decode::columns).
+//! Folds records that are [already decoded](streamgauge_formats::decode::columns) into columns.
 //!
-//! This takes only records that are on time and in order in every respect. All others go through
-//! `add_record`, in their turn. So the partials are the same as from the batches, except during a
-//! [bypass](super::bypass).
+//! This fast path handles only on-time records without any special case. All others go through
+//! `add_record`, in offset order. So the partials equal those from undecoded batches, except during
+//! a [bypass](super::bypass).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,23 +24,23 @@ use super::{EVENT_TIMES, Fold, may_meet_closed_session};
 use crate::combine::pending::RowIndex;
 use crate::combine::{Added, CombineError, Combiner};
 
-/// So many records are evaluated together. Their columns stay in the processor's first cache.
+/// The number of records evaluated together, small enough for their columns to stay in L1 cache.
 pub(super) const BLOCK_RECORDS: Knob<usize> = Knob {
     production: 512,
     test: 16,
 };
 
-/// The records of a run that count. Each step of folding is a short loop over all of them.
+/// The unfiltered records of a consecutive run. Each folding step is a short loop over them all.
 #[derive(Default)]
 struct Run {
-    /// For each record: its position in the block, and a node of the known rows, in the end its
-    /// row.
+    /// For each record: its index in the block, and its `KnownRows` node, which ends as its row.
     records: Vec<(u32, u32)>,
     group: Vec<u8>,
 }
 
 impl Fold {
-    /// Notes the disorder of a run in one pane. Only a pane that is over can make records late.
+    /// Updates the disorder meter for a run within one pane. Records are counted individually only
+    /// if the pane has already ended, since only then can they be late.
     #[inline]
     fn measure(&mut self, readings: &Readings<'_>, run: Range<usize>, pane: &Pane, latest: i64) {
         let (times, block) = (&readings.times, &readings.block);
@@ -66,7 +66,7 @@ impl Combiner {
         places: &[usize],
         now_ms: i64,
     ) -> Result<Added, CombineError> {
-        // The records after the history have the usual watermark.
+        // Fold the history first, since the watermark is no longer held back after its end.
         if let Some(history) = self.unread_history(source_partition)
             && history.end < columns.end_offset
         {
@@ -164,7 +164,8 @@ impl Combiner {
         is_complete
     }
 
-    /// Folds the usual records from `from` on, and returns their number.
+    /// Folds records from `from` up to the first that needs the slow path, and returns their
+    /// number.
     fn add_usual(
         &mut self,
         fold: &mut Fold,
@@ -173,11 +174,12 @@ impl Combiner {
         run: &mut Run,
     ) -> usize {
         let heads = readings.block.heads;
-        // Merge may have the first records after a restart.
+        // Use the slow path if merge may already have these records, as after a restart.
         if fold.always_whole || fold.next_offset < fold.covered_max {
             return 0;
         }
-        // Each of these may keep a cell of each record.
+        // Limit the run to the remaining memory: the row, each group column and each argument may
+        // retain one cell per record.
         let keepers = 1 + readings.groups.len() + readings.arguments.count();
         let room =
             (self.config.pending_bytes_max - self.pending_bytes()) / (keepers * TEXT_BYTES_MAX);
@@ -206,8 +208,8 @@ impl Combiner {
         end - from
     }
 
-    /// Moves the watermarks up to the first unusual record, and returns its position. Each record
-    /// that counts gets the node of its pane.
+    /// Advances the watermarks up to the first record that needs the slow path, and returns its
+    /// index. Adds each unfiltered record to `run`, with the node of its pane.
     #[inline(never)]
     fn find_panes(
         &mut self,
@@ -220,7 +222,7 @@ impl Combiner {
             && let Some(mut latest) = fold.usual_time(readings, records.start)
             && let Some(pane) = fold.pane_at(latest)
         {
-            // Any record brings the watermark this far, and none closes its own window.
+            // Any record raises the watermark this far, and no record can close its own window.
             let watermark = self.watermark.max(fold.state.watermark.min(fold.others));
             if pane
                 .first
@@ -273,7 +275,7 @@ impl Combiner {
         records.start
     }
 
-    /// Counts consecutive records by pane, of which so many have passed the filter.
+    /// Adds consecutive records to the per-pane counts. `kept` of them have passed the filter.
     #[inline]
     pub(super) fn count_run(&mut self, times: &[i64], outcomes: &[Outcome], kept: u64) {
         let panes = &mut self.counting.panes;
@@ -287,7 +289,7 @@ impl Combiner {
         }
     }
 
-    /// Goes from the nodes of panes to rows.
+    /// Replaces each record's pane node in `run` by the index of its pending row.
     #[inline(never)]
     fn find_rows(&mut self, fold: &mut Fold, readings: &Readings<'_>, run: &mut Run) {
         let (Run { records, group }, heaps) = (run, &readings.block.heaps);
@@ -334,7 +336,7 @@ impl Combiner {
         }
     }
 
-    /// Does for sessions what `find_panes` and `find_rows` do.
+    /// The equivalent of `find_panes` and `find_rows` for session windows.
     fn find_sessions(
         &mut self,
         fold: &mut Fold,
@@ -457,7 +459,7 @@ fn whole_strides(
         outcomes.as_chunks::<STRIDE>().0,
     );
     for (times, outcomes) in times.iter().zip(outcomes) {
-        // A time before the span is far behind it here.
+        // A time before the span wraps around to a huge distance, so one comparison suffices.
         let distances = times.iter().map(|it| it.wrapping_sub(span.start) as u64);
         let furthest = distances.fold(0, u64::max);
         let undecided = outcomes.iter().map(|it| *it == Outcome::Undecided);
@@ -471,7 +473,7 @@ fn whole_strides(
 }
 
 impl Run {
-    /// Adds the records that count, without a branch that the processor would have to guess.
+    /// Appends the unfiltered records. The loop is branch-free, to avoid mispredictions.
     fn add(&mut self, first: u32, outcomes: &[Outcome], node: u32) {
         let mut length = self.records.len();
         self.records.resize(length + outcomes.len(), (0, node));
@@ -490,7 +492,8 @@ impl Fold {
             ..self.times.end.min(EVENT_TIMES.end).min(self.latest_ms)
     }
 
-    /// Settles the event time of the next record. `None` if the record or its time is unusual.
+    /// Returns a record's event time, raised above the watermark if it follows the clock. `None` if
+    /// the record is undecided or its time is out of range.
     #[inline]
     fn usual_time(&self, readings: &mut Readings<'_>, at: usize) -> Option<i64> {
         let time = &mut readings.times[at];

@@ -1,5 +1,5 @@
-//! Sends records that are [decoded already](streamgauge_formats::decode::columns) as events. The
-//! events are the same as from the batches.
+//! Sends [already decoded](streamgauge_formats::decode::columns) records as events. The events are
+//! the same as those from undecoded batches.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use super::Fold;
 use super::columns::BLOCK_RECORDS;
 use crate::combine::Combiner;
 
-/// So many records are checked together. Each has a bit in a `u64`.
+/// The number of records checked together, limited by the bits of a `u64` mask.
 const STRIDE: Knob<usize> = Knob {
     production: 64,
     test: 4,
 };
 
 impl Combiner {
-    /// Returns false if the combiner had to stop before the end.
+    /// Sends the records as events, block by block. Returns false if it had to stop before the end.
     pub(super) fn add_event_blocks(
         &mut self,
         fold: &mut Fold,
@@ -48,7 +48,8 @@ impl Combiner {
                 fold.state.watermark.saturating_add(1),
             );
             let mut joined = way.and_then(|way| self.join_block(source, way, &events, earliest_ms));
-            // The records from `noted` up to `at` were read from the columns.
+            // Records in `noted..at` were read from the columns, but not yet passed to
+            // `note_columns`.
             let (mut noted, mut at) = (0, 0);
             let mut next_stride = if waits || way.is_some() {
                 usize::MAX
@@ -105,8 +106,8 @@ impl Combiner {
         true
     }
 
-    /// Sends the leading records of a stride, if all of it is usual, and returns their number. No
-    /// record may be late for the job. A filtered record costs no branch here.
+    /// Sends a stride's leading records, and returns their number, or 0 if any needs the slow path.
+    /// Only for sources whose records cannot be late. A bit mask skips filtered records.
     #[inline]
     fn add_stride<'c>(
         &mut self,
@@ -178,8 +179,8 @@ impl Combiner {
         times.len()
     }
 
-    /// Like `add_reading`, but without the record. Returns false, and does nothing, if the record
-    /// may be late or unreadable, or merge may have it already.
+    /// A fast path of `add_reading` that does not need the raw record. Returns false, and does
+    /// nothing, if the record may be late or unreadable, or merge may already have it.
     #[inline]
     fn add_if_usual(
         &mut self,

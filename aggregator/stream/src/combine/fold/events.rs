@@ -1,4 +1,4 @@
-//! Sends the records of a flow to merge one by one.
+//! Sends records to merge as individual events, without pre-aggregation.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, source_record};
 use crate::combine::{Combiner, DELTA_SAVED_BYTES};
 
 impl Fold {
-    /// True if merge holds the partition's events back for the watermark, so that they can be late.
+    /// True if merge buffers this source's events until the watermark passes, so they can be late.
     pub(super) fn waits(&self) -> bool {
         let (job, source) = (&self.job, self.source_partition);
         match job.tree.as_ref() {
@@ -22,8 +22,8 @@ impl Fold {
         }
     }
 
-    /// The internal partition of an event, or of the group of a partial; `None` without a layout.
-    /// Only a route by offset gets the offset, since partials and joined events have none.
+    /// The internal partition for an event or a partial's group; `None` if the job has no layout.
+    /// Only routes by offset use `offset`, since partials and joined events have none.
     #[inline]
     pub(super) fn routed(&self, offset: Option<i64>, row: &[u8]) -> Option<i32> {
         let stages = self.job.stages.as_ref()?;
@@ -84,7 +84,8 @@ impl Combiner {
             .as_ref()
             .is_some_and(|it| it.lacks_time(fold.source_partition, payload));
         let waits = fold.waits() && !lacks_time;
-        // Such a row is due next, so its result is in order and belongs to the current version.
+        // A row without a time gets the time just after the watermark, so that its result is in
+        // order and belongs to the current version.
         let next = || self.watermark.max(fold.state.watermark).saturating_add(1);
         let event_time = lacks_time
             .then(next)
@@ -152,8 +153,8 @@ impl Combiner {
         }
     }
 
-    /// Sends an event, unless merge has it already. It goes as an out-of-order event, with its
-    /// record, if it `is_behind` the watermark at which it has arrived.
+    /// Sends an event, unless merge already has it. If `is_behind` holds for the watermark at its
+    /// arrival, it is sent as an out-of-order event, together with its source record.
     #[allow(clippy::too_many_arguments)]
     pub(super) fn send_event(
         &mut self,
@@ -185,8 +186,8 @@ impl Combiner {
         self.send_on_time(fold, partition, position, payload);
     }
 
-    /// Sends an event that cannot be late as an out-of-order event, unless merge has it already.
-    /// Merge then applies it after the out-of-order events before it.
+    /// Sends an event that cannot be late in the out-of-order format, so that merge applies it
+    /// after the earlier out-of-order events. Does nothing if merge already has it.
     pub(super) fn send_in_turn(
         &mut self,
         fold: &Fold,
@@ -256,7 +257,7 @@ impl Combiner {
         self.append(partition, |builder| builder.add_event(event));
     }
 
-    /// `add` returns the size of the event that it adds.
+    /// Adds an event to a partition's batch by calling `add`, which returns the event's size.
     #[inline]
     fn append(&mut self, partition: i32, add: impl FnOnce(&mut PartialBatchBuilder) -> usize) {
         let Some(internal) = self.internals.get_mut(partition as usize) else {

@@ -14,7 +14,7 @@ use crate::combine::broadcast::Joined;
 use crate::combine::pending::RowIndex;
 
 impl Combiner {
-    /// Folds the records from `from` on that are decided and on time, and returns their number.
+    /// Folds the leading decided, on-time records from index `from`, and returns their number.
     pub(super) fn add_joined(
         &mut self,
         fold: &mut Fold,
@@ -33,7 +33,8 @@ impl Combiner {
             return 0;
         };
         self.turn_to(partials);
-        // Each of these may keep a cell of each record.
+        // Limit the run to the remaining memory: the row, each group column and each argument may
+        // retain one cell per record.
         let keepers = 1 + readings.groups.len() + readings.arguments.count();
         let room =
             (self.config.pending_bytes_max - self.pending_bytes()) / (keepers * TEXT_BYTES_MAX);
@@ -56,8 +57,9 @@ impl Combiner {
         end - from
     }
 
-    /// Moves the watermarks as the events would, up to the first unusual record. Returns its
-    /// position and the earliest time of an event. The records that reach the aggregate are listed.
+    /// Advances the watermarks over `range`, up to the first record that needs the slow path.
+    /// Returns that record's index and the earliest event time before it. The records that reach
+    /// the aggregate are appended to `records`.
     #[inline(never)]
     fn pass_joined(
         &mut self,
@@ -100,7 +102,8 @@ impl Combiner {
         (end, Some(earliest_ms).filter(|time| *time < i64::MAX))
     }
 
-    /// Finds the internal partitions that the table does not know yet.
+    /// Computes the internal partition of each record that has none cached, and caches it in the
+    /// table.
     fn route_joined(
         &mut self,
         fold: &mut Fold,
@@ -132,7 +135,7 @@ impl Combiner {
         }
     }
 
-    /// Gives each record its pending row, and takes out those that lie between two windows.
+    /// Sets each record's pending row, and removes the records that lie between two windows.
     #[inline(never)]
     fn find_joined_rows(
         &mut self,
@@ -143,7 +146,7 @@ impl Combiner {
         let (readings, heaps) = (&joined.readings, &joined.readings.block.heaps);
         let partition_of = |at: usize| joined.routes[at].unwrap_or(0);
         self.known_rows.keep_bounds();
-        // The node of each internal partition in the last pane.
+        // Cache the last pane, and each internal partition's `KnownRows` node within it.
         let (mut pane, mut nodes) = (None::<Pane>, vec![ROOT; self.internals.len()]);
         records.retain_mut(|(at, node)| {
             let (time, partition) = (readings.times[*at as usize], partition_of(*at as usize));

@@ -1,8 +1,8 @@
-//! Finds pending rows by the cells of their groups, which saves encoding them.
+//! A cache that finds pending rows by their group's cells, without encoding the group.
 //!
-//! This is a tree in hash tables. A pane leads to a node, and each group column leads on from a
-//! node to the next. The last step gives the row. So any number of columns is looked up by the same
-//! short loop, one column after the other.
+//! It is a trie stored in hash tables. The pane selects a child of the root, each group column
+//! selects the next node, and the last step yields the row. So any number of columns is looked up
+//! by the same short loop, one column at a time.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -17,13 +17,13 @@ const STEPS_MAX: Knob<usize> = Knob {
     test: 24,
 };
 const TEXT_BYTES_MAX: usize = 1 << 20;
-/// If groups hardly recur, so many records go without the tree before it is tried again.
+/// If groups rarely repeat, the cache is skipped for this many records before it is tried again.
 const PAUSE_RECORDS: Knob<usize> = Knob {
     production: 32 * STEPS_MAX.production,
     test: 30,
 };
 
-/// The node from which the panes lead on.
+/// The root of the trie, whose children are the panes.
 pub(super) const ROOT: u32 = 0;
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(in crate::combine) struct KnownRows {
     by_text: HashTable<TextStep>,
     texts: Vec<u8>,
     last_node: u32,
-    /// Since the tree was cleared.
+    /// The number of records looked up since the trie was last cleared.
     records: usize,
     pause_left: usize,
 }
@@ -43,7 +43,7 @@ struct Step(Cell, u32);
 impl Hash for Step {
     #[inline]
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        // The factor keeps small differences of nodes and of texts from cancelling out.
+        // Multiply the node, so that small differences in nodes and cells do not cancel in the XOR.
         let node = u64::from(self.1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         hasher.write_u128(self.0.bits() ^ u128::from(node) << 64);
     }
@@ -65,7 +65,7 @@ impl TextStep {
 }
 
 impl KnownRows {
-    /// Call this when the pending rows leave.
+    /// Clears the cache, and pauses it if it had few hits. Call this when pending rows are drained.
     pub fn clear(&mut self) {
         let steps = self.by_cell.len() + self.by_text.len();
         if steps > STEPS_MAX.get() / 4 && self.records < steps + steps / 2 {
@@ -77,7 +77,7 @@ impl KnownRows {
         (self.last_node, self.records) = (ROOT, 0);
     }
 
-    /// Nodes of before this call are no longer valid.
+    /// Clears the cache if it exceeds its size limits, which invalidates all existing nodes.
     pub(super) fn keep_bounds(&mut self) {
         if self.by_cell.len() + self.by_text.len() > STEPS_MAX.get()
             || self.texts.len() > TEXT_BYTES_MAX
@@ -87,7 +87,7 @@ impl KnownRows {
         }
     }
 
-    /// Says whether to look up the next records here.
+    /// Counts the next `records` records, and returns false if the cache is paused for them.
     pub(super) fn is_of_use(&mut self, records: usize) -> bool {
         self.pause_left = self.pause_left.saturating_sub(records);
         if self.pause_left == 0 {
@@ -96,7 +96,7 @@ impl KnownRows {
         self.pause_left == 0
     }
 
-    /// Finds or adds the next node.
+    /// Finds or adds the child of node `from` for `cell`.
     #[inline]
     pub(super) fn node(&mut self, from: u32, cell: &Cell, heaps: &Heaps<'_>) -> u32 {
         self.find(from, cell, heaps).unwrap_or_else(|| {
@@ -106,8 +106,8 @@ impl KnownRows {
         })
     }
 
-    /// Takes a step for each record, which is a position in `cells` and a node. Returns the records
-    /// from the first one on whose step is unknown.
+    /// Advances each record, an index into `cells` with a node, to that node's child. Stops at the
+    /// first cache miss, and returns the records from there on.
     #[inline(never)]
     pub(super) fn follow<'r>(
         &self,
@@ -143,7 +143,7 @@ impl KnownRows {
         Some(step.to)
     }
 
-    /// Adds a step that was not found. Bytes and long decimals are not kept.
+    /// Adds an edge that a lookup has missed. Byte strings and long decimals are not cached.
     pub(super) fn insert(&mut self, from: u32, cell: &Cell, heaps: &Heaps<'_>, to: u32) {
         if cell.is_whole() {
             self.by_cell.insert(Step(*cell, from), to);

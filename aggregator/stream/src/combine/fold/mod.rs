@@ -1,4 +1,4 @@
-//! Folding: turns each record into a part of a row, a late candidate or a dead letter.
+//! Folding: adds each record to a partial row, or sends it as a late candidate or a dead letter.
 
 pub mod ahead;
 pub(super) mod bypass;
@@ -40,49 +40,49 @@ use super::counters::count_bad;
 use super::lost_groups::{Lost, sender_of};
 use super::pending::RowIndex;
 
-/// Values that stay the same over the records of a batch, or that are kept in registers meanwhile.
+/// The working state for folding one batch: constants, and hot values that can stay in registers.
 struct Fold {
     job: Arc<Plan>,
     assigner: WindowAssigner,
-    /// The pane of the last record that had one, unless the windows are sessions. The next record
-    /// mostly has the same.
+    /// The most recent record's pane, cached since the next record usually shares it. Not for
+    /// sessions.
     pane: Option<Pane>,
-    /// The sessions of the job, if that is what its windows are.
+    /// The job's session windows; `None` for other kinds of window.
     sessions: Option<SessionWindows>,
     source_partition: i32,
     bound_ms: i64,
-    /// The latest event time that is taken.
+    /// The latest event time that is accepted. Later times are too far ahead of the clock.
     latest_ms: i64,
-    /// Later event times move the watermark only as this one does.
+    /// Event times are capped at this value when they advance the watermark.
     observed_ms_max: i64,
     always_whole: bool,
-    /// See [`Plan::latest`].
+    /// True if the source's records are upserts. See [`Plan::latest`].
     takes_upserts: bool,
-    /// See [`Plan::may_split`].
+    /// True if a record may split into several rows. See [`Plan::may_split`].
     may_split: bool,
-    /// See [`Combiner::joins_events`].
+    /// True if events are deferred for a broadcast join. See [`Combiner::joins_events`].
     joins_events: bool,
     /// True if the positions of events are delta-encoded, as the current planner allows.
     has_deltas: bool,
     covered_max: i64,
-    /// How far the other sources, and the unread history of this one, let the watermark go.
+    /// The limit that the other sources, and this source's unread history, put on the watermark.
     others: i64,
     state: SourceWatermark,
-    /// The watermark of the versions that were read, if the source is a table that has one.
+    /// If the source is a table with a watermark: the watermark of the row versions read.
     versions: Option<SourceWatermark>,
     /// Whether any record had a usable event time.
     is_active: bool,
     next_offset: i64,
-    /// See [`Combiner::end_offset`].
+    /// The offset at which to stop reading. See [`Combiner::end_offset`].
     end_offset: i64,
-    /// The event times that windows of this version of the job hold. No pane crosses these bounds.
+    /// The event times covered by this job version's windows. No pane crosses these bounds.
     times: Range<i64>,
-    /// Memory for the key of an event.
+    /// A reusable buffer for an event's shuffle key.
     key: String,
     meter: DisorderMeter,
-    /// See `Source::skew_ms`.
+    /// Event time minus Kafka timestamp of the last roughly in-order record. See `Source::skew_ms`.
     skew_ms: i64,
-    /// In a pre-aggregator: the least event time that was taken as on time, and that a higher
+    /// In a pre-aggregator: the least event time that was accepted as on time, but that a higher
     /// watermark would have made late.
     earliest_ms: i64,
 }
@@ -91,7 +91,7 @@ struct Fold {
 const NEAR_MS_MAX: u64 = 60_000;
 
 impl Fold {
-    /// Call this after the record has moved the newest event time.
+    /// Updates `skew_ms` if the record is roughly in order. Call this after updating `meter`.
     #[inline]
     fn note_skew(&mut self, event_time: i64, timestamp: i64) {
         if event_time.abs_diff(self.meter.newest_ms) <= NEAR_MS_MAX {
@@ -99,8 +99,8 @@ impl Fold {
         }
     }
 
-    /// The likely event time of a record that has none. Live records are stamped at about their
-    /// event time. In a replay of older events, the record belongs beside its predecessor.
+    /// Estimates the event time of a record that has none. A live record's timestamp is close to
+    /// its event time. In a replay of older events, the previous record's skew is added.
     fn likely_time(&self, timestamp: i64) -> i64 {
         match timestamp.abs_diff(self.meter.newest_ms) <= NEAR_MS_MAX {
             true => timestamp,
@@ -119,24 +119,23 @@ impl Fold {
     }
 }
 
-/// Windows of other event times could lie outside of what 64 bits hold.
+/// The supported event times. Outside this range, window bounds could overflow 64 bits.
 const EVENT_TIMES: Range<i64> = i64::MIN / 4..i64::MAX / 4;
 
 const FROM_THE_FUTURE: &str = Fault::TimeAhead.text();
 const OVERSIZED: &str = Fault::Oversized.text();
 
-/// True if a session that was closed at `late_at` could touch the record. The record must not
-/// become a part of it, so merge has to close that session first.
+/// True if the record could touch a session that is closed at `late_at`. Merge must then close that
+/// session first, so that the record does not join it.
 fn may_meet_closed_session(pane: &Pane, late_at: i64) -> bool {
-    // A session that ends right after an instant is closed at that instant, and touches a record at
-    // its end.
+    // A session ending at `late_at + 1` is closed at `late_at`, yet touches a record at its end.
     pane.span.start() <= late_at.saturating_add(1)
 }
 
-/// How a record that is late for some of its windows goes to merge.
+/// How a record that is late for some of its windows is sent to merge.
 enum Classification {
     Row(RowTime),
-    /// Whole, because it is late for all of its windows, or may be.
+    /// Sent as an individual record, because it is or may be late for all of its windows.
     Candidate {
         classified_at: i64,
     },
@@ -153,7 +152,8 @@ impl Combiner {
             true => WATERMARK_MIN,
             false => others.min().unwrap_or(i64::MAX),
         };
-        // A pre-aggregate has its own offset counts.
+        // Discard the counter changes since the last fold: a pre-aggregate has its own offset
+        // counts.
         self.settle();
         let job = self.job.clone();
         let (assigner, times) = match job
@@ -165,7 +165,8 @@ impl Combiner {
                 self.assigner.clone(),
                 self.scope.times.start..self.scope.last_end_ms,
             ),
-            // The scope of a tree applies to its results.
+            // Do not limit event times here, since a tree applies the version's scope to its
+            // results.
             Some(partials) => {
                 self.turn_to(partials);
                 let windows = partials.windows.clone();
@@ -180,12 +181,14 @@ impl Combiner {
             .turn_to(split_source(source_partition).0);
         let source = self.sources.get(&source_partition)?;
         if source.next_offset < source.covered_max {
-            // The next records are counted for only some internal partitions.
+            // Hand out the pane counts first: the next records count for only some internal
+            // partitions.
             self.distribute_panes(|_| true);
         }
         let source = self.sources.get(&source_partition)?;
         self.missing_schema = None;
-        // A watermark stands for the records that were read elsewhere, or before a restart.
+        // Derive the newest time from the watermark, to cover records read elsewhere or before a
+        // restart.
         let reached_ms = (source.state.watermark.max(self.watermark))
             .saturating_add(self.job.max_out_of_orderness_ms)
             .saturating_add(1);
@@ -277,7 +280,7 @@ impl Combiner {
         outcome
     }
 
-    /// Takes the records of a piece as unreadable, because no memory can hold their fields.
+    /// Treats the records of a piece as unreadable, because they are too large to decode in memory.
     pub fn add_oversized(&mut self, source_partition: i32, piece: &BatchRecords, now_ms: i64) {
         let Some(mut fold) = self.begin_fold(source_partition, now_ms) else {
             return;
@@ -289,7 +292,8 @@ impl Combiner {
             }
             let reason = Cow::Borrowed(OVERSIZED);
             if record.key.is_some_and(|key| key.len() > ROW_BYTES_MAX) {
-                // An upsert would copy the key, and no row can have it.
+                // Skip `add_reading`, where an upsert would copy a key that is too large for any
+                // row.
                 self.counters.records_in += 1;
                 let partition = self.partition_of_source(&fold);
                 self.add_dead_letter(&fold, &record, partition, reason);
@@ -460,15 +464,15 @@ impl Combiner {
             let reason = Cow::Borrowed(Fault::TimeRange.text());
             return self.add_dead_letter(fold, record, partition, reason);
         }
-        // A time that the watermark has reached does no harm. A clock that was ahead may have moved
-        // the watermark there, and the times that follow a clock never go back.
+        // A time that the watermark has already reached is not ahead. A fast clock may have moved
+        // the watermark there, and clock-based event times never go back.
         let is_ahead = event_time > fold.latest_ms && event_time > earliest_ms;
-        // An aggregate without windows takes any record.
+        // Only an aggregate without windows accepts records from the future.
         if is_ahead && !self.pending.keeps_latest() {
             return self.add_from_the_future(fold, record, wanted, group);
         }
-        // The record is classified by the watermark before its own event time, because Flink's
-        // operator sees the record first. It could not close its own window anyway.
+        // Classify the record by the watermark before it advances it, as Flink does. A record
+        // cannot close its own window anyway.
         let watermark = self.watermark;
         if !is_ahead {
             self.observe(fold, event_time);
@@ -495,7 +499,8 @@ impl Combiner {
         let late_at = self.late_at(watermark.max(self.internal_watermark_max));
         let is_late = match fold.sessions {
             None => {
-                // Each record before the version's times needs the check above.
+                // Do not cache a pane before the version's times: its records each need the check
+                // above.
                 if event_time >= fold.times.start {
                     fold.pane = Some(pane);
                 }
@@ -545,8 +550,8 @@ impl Combiner {
         });
     }
 
-    /// True if the record is in an earlier version's windows, and may be the last reading before
-    /// those of this one. Merge writes no result of it.
+    /// True if the record belongs to an earlier version's windows, but may be the last reading
+    /// before this version's. Merge emits no result for it.
     #[cold]
     fn is_earlier_reading(&self, fold: &Fold, record: &RecordRef<'_>, event_time: i64) -> bool {
         event_time < fold.times.start
@@ -558,7 +563,8 @@ impl Combiner {
             && !(self.scope).answers_for_late(event_time, fold.source_partition, record.offset)
     }
 
-    /// A record for the windows of a version that has ended is late.
+    /// Handles a record outside this version's windows. It is sent as a late candidate if this
+    /// version must report it as late, and otherwise counted as filtered.
     #[cold]
     fn add_of_another_version(
         &mut self,
@@ -588,7 +594,7 @@ impl Combiner {
         }
     }
 
-    /// Moves the watermarks by a record's event time.
+    /// Advances the source's and the combiner's watermarks with a record's event time.
     #[inline]
     fn observe(&mut self, fold: &mut Fold, event_time: i64) {
         fold.state
@@ -609,7 +615,7 @@ impl Combiner {
     ) -> Option<RowIndex> {
         let hash = match fold.sessions {
             None => self.pending.hash(pane, group),
-            // The table has one session for each group.
+            // Hash only the group, since the table holds one session per group.
             Some(_) => self.pending.hash_group(group),
         };
         if fold.sessions.is_none()
@@ -629,7 +635,7 @@ impl Combiner {
         })
     }
 
-    /// `None` if merge has the record already.
+    /// Returns `row`, or `None` if its internal partition already has the record at `offset`.
     #[inline]
     fn unless_covered(&self, fold: &Fold, offset: i64, row: RowIndex) -> Option<RowIndex> {
         let is_covered = offset < fold.covered_max
@@ -637,8 +643,8 @@ impl Combiner {
         (!is_covered).then_some(row)
     }
 
-    /// Decides how a record goes to merge whose first window was over, as far as the greatest
-    /// watermark of all internal partitions tells.
+    /// Decides how to send a record whose first window has closed according to the greatest
+    /// watermark of all internal partitions.
     fn classify(&self, fold: &Fold, watermark: i64, pane: &Pane, group: &[u8]) -> Classification {
         let partition = self.partition_of_group(fold, group);
         let internal = self.internals.get(partition as usize);
@@ -654,19 +660,20 @@ impl Combiner {
                 false => RowTime::First,
             });
         }
-        // A window that ends right after an instant is over at that instant.
+        // Add 1, since a window that ends at `late_at + 1` is already closed at `late_at`.
         let closed = fold
             .assigner
             .last_ending_by(pane, late_at.saturating_add(1));
-        // The watermark at which the last of these windows closed stands for all up to now. So
-        // records that missed the same windows share a row.
+        // Use the watermark at which the last of these windows closed, rather than the current one,
+        // so that records that missed the same windows share a row.
         Classification::Row(closed.map_or(RowTime::First, |window| {
             let lateness = fold.job.allowed_lateness_ms;
             RowTime::At(window.max_timestamp().saturating_add(lateness))
         }))
     }
 
-    /// Sends a record whole, unless merge has it already.
+    /// Sends a possibly late record individually, for merge to classify, unless merge already has
+    /// it.
     #[allow(clippy::too_many_arguments)]
     fn add_late_candidate(
         &mut self,
@@ -710,7 +717,8 @@ impl Combiner {
         self.note_lost(fold.lost(Loss::Late, Some(group)));
     }
 
-    /// See "Times from the future".
+    /// Treats a record too far ahead of the clock as unreadable, unless it is filtered out. See
+    /// "Times from the future" in `combine/mod.rs`.
     #[cold]
     fn add_from_the_future(
         &mut self,
@@ -766,7 +774,8 @@ impl Combiner {
         self.add_unreadable(fold, record, partition, reason, (None, None));
     }
 
-    /// Takes a record with its event time and its group, as far as these are known.
+    /// Counts an unreadable record, and sends a dead letter if the job keeps them. `time` and
+    /// `group` are the record's event time and group, if known.
     fn add_unreadable(
         &mut self,
         fold: &Fold,
@@ -814,7 +823,7 @@ impl Combiner {
         count_bad(&mut self.counters.bad, reason).replace(fold.source_partition, record);
     }
 
-    /// Marks the results of this time as incomplete, for a record or for one of its values.
+    /// Marks the results at `time` as incomplete, because a record or a value in it is unreadable.
     #[cold]
     fn mark_unreadable(&mut self, fold: &Fold, offset: i64, time: i64, is_parsed: bool) {
         self.counting.panes.count_unreadable(time, is_parsed);
@@ -833,7 +842,7 @@ impl Combiner {
     }
 }
 
-/// The accumulators of the record that was last read into `scratch`, alone.
+/// Builds accumulators that contain only the record last read into `scratch`.
 fn accumulators_of(job: &Plan, layout: &RowLayout, scratch: &Scratch<'_>) -> Vec<Accumulator> {
     let functions = layout.places().iter().map(|(function, _)| *function);
     let mut accumulators: Vec<_> = functions.map(Accumulator::new).collect();

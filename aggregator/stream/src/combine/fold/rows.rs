@@ -1,7 +1,7 @@
 //! Folds a record that has several rows: the elements of a list, or lines.
 //!
-//! No flush comes between the rows of a record, so offset ranges account for them exactly once as
-//! they do for records. Each row is counted, late or unreadable by itself.
+//! A record's rows are never split across flushes, so offset ranges still count them exactly once.
+//! Each row is individually counted and classified as late or unreadable.
 
 use streamgauge_aggregates::watermark::WATERMARK_MIN;
 use streamgauge_common::bounds::SPLIT_BYTES_MAX;
@@ -16,7 +16,8 @@ const TOO_LARGE: &str = "the rows of the record are larger than 32 MiB together,
                          ones were skipped; send fewer rows per record";
 
 impl Combiner {
-    /// Returns false, and does nothing, if the record is a single row.
+    /// Splits a record into rows and folds each. Returns false, doing nothing, if it is a single
+    /// row.
     #[inline(never)]
     pub(super) fn add_if_split<'a>(
         &mut self,
@@ -30,7 +31,8 @@ impl Combiner {
             Split::Whole => return false,
             Split::Unread(reading) => reading,
             Split::Rows(values) if values.places.is_empty() => Reading::Skipped,
-            // A pre-aggregate cannot leave over some rows of a record.
+            // A pre-aggregator leaves over the whole record, since it cannot leave over single
+            // rows.
             Split::Rows(_) if self.leaves_over(record, fold.state.watermark, fold.skew_ms) => {
                 self.counters.records_in += 1;
                 return true;
@@ -38,7 +40,8 @@ impl Combiner {
             Split::Rows(values) => {
                 let mut own = std::mem::take(scratch).reuse();
                 own.begin_batch(&values.bytes);
-                // Senders do not sort their batches, so no row makes another of its record late.
+                // Freeze the watermark, so that a record's unsorted rows cannot make each other
+                // late.
                 let others = std::mem::replace(&mut fold.others, WATERMARK_MIN);
                 let mut bytes = 0;
                 self.begin_rows();
@@ -59,7 +62,8 @@ impl Combiner {
                     }
                     self.add_reading(fold, &row, reading, &own, group);
                     if self.missing_schema.is_some() {
-                        // Only the key's schema can be missing here, and the first row needs it.
+                        // No row was folded: only the key's schema can be missing, and the first
+                        // row needs it.
                         break;
                     }
                 }

@@ -1,4 +1,4 @@
-//! Sends the records of a sharded table that concern several of its partitions.
+//! Sends those records of a sharded table that affect several internal partitions.
 
 use streamgauge_protocol::batch::RecordRef;
 
@@ -28,7 +28,8 @@ impl Combiner {
         true
     }
 
-    /// `owner` is the partition that gets the event itself.
+    /// Notifies the partitions other than `owner`, which gets the event itself, if a table's record
+    /// may replace one of their rows, or has a gap or substitute time that is new to them.
     pub(super) fn send_notices(
         &mut self,
         fold: &Fold,

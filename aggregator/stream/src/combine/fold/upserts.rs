@@ -1,11 +1,12 @@
-//! Sends the records of a source with upserts to merge one by one.
+//! Sends the records of an upsert source to merge as individual events.
 //!
-//! Every record is sent, also one that is filtered out or unreadable: it still replaces the record
-//! before it. All records of a key go to the same internal partition, in their order.
+//! Every record is sent, even if filtered out or unreadable, since it still replaces the previous
+//! record of its key. All records of a key go to the same internal partition, in order.
 //!
 //! A rollup with sessions is the exception. It must keep a key while the row's session is open,
-//! which only the task of the group knows. So a row goes to the partition of its group, and all
-//! others get the record without its row, because any of them may have the row that it replaces.
+//! which only the group's task can determine. So a row goes to its group's partition, and all other
+//! partitions get the record without its row, because any of them may have the row that it
+//! replaces.
 
 use std::borrow::Cow;
 
@@ -37,7 +38,8 @@ impl Combiner {
             return;
         };
         let (source, watermark) = (fold.source_partition, self.watermark);
-        // The source's job has checked the times, and its early results lie in the future.
+        // Accept future times from another job: it has checked them, and its early results have
+        // them.
         let is_chained = latest.upserts.lag_ms.is_some();
         let row = self.upserted_row(fold, record, reading, is_chained, scratch, group);
         let has_sessions = fold.sessions.is_some();
@@ -53,7 +55,8 @@ impl Combiner {
             self.add_dead_letter(fold, record, partition, reason);
             None
         });
-        // Such a source moves the watermark by its promises alone, so only a reset is behind it.
+        // Only the source job's promises advance this watermark, so a record behind it is from a
+        // reset.
         let may_be_recomputed = is_chained && fold.bound_ms == UNORDERED;
         let name = record.key.filter(|_| job.packs_upserts()).map(key_digest);
         let upsert = Upsert {
@@ -84,9 +87,9 @@ impl Combiner {
 
     /// Sends an upsert to its `owner`, and without its row to the other partitions.
     ///
-    /// Merge applies the out-of-order events of a batch last, and one may still join an open
-    /// session. So all upserts after it go as out-of-order events too, or its row would outlive a
-    /// later removal.
+    /// Merge applies a batch's out-of-order events last, and one may still join an open session. So
+    /// all later upserts are sent as out-of-order events too; otherwise, that event's row would
+    /// survive a later removal.
     fn send_to_sessions(
         &mut self,
         fold: &Fold,
@@ -120,8 +123,8 @@ impl Combiner {
         }
     }
 
-    /// Moves the watermark, and returns the record's event time and row if it has one. An error is
-    /// the reason why the record is unreadable.
+    /// Advances the watermark, and returns the record's event time and row if it has one. An error
+    /// is the reason why the record is unreadable.
     fn upserted_row(
         &mut self,
         fold: &mut Fold,
@@ -158,7 +161,7 @@ impl Combiner {
         let latest_ms = fold.latest_ms.max(fold.state.watermark.saturating_add(1));
         if is_chained || event_time <= latest_ms {
             self.observe(fold, event_time);
-            // The end of a window may well lie in the future.
+            // A chained source's time is a window end, so do not measure it as ahead of the clock.
             match is_chained {
                 true => fold.meter.newest_ms = fold.meter.newest_ms.max(event_time),
                 false => fold.meter.advance(event_time, || record.offset),

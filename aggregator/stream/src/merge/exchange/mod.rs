@@ -1,13 +1,13 @@
 //! The exchange between the [stages](streamgauge_physical_plan::tree::Stages) of a job.
 //!
-//! A sender's items are numbered for each receiver, and follow from the sender's log alone. The
-//! receiver takes each number once, so a replay simply sends again. A sender's checkpoint is valid
-//! only once all that it has sent before is committed.
+//! A sender numbers its items for each receiver, and they depend only on the sender's log. The
+//! receiver accepts each number once, so a replay simply sends them again. A sender's checkpoint is
+//! valid only once everything that it sent before is committed.
 //!
-//! Each report of a sender ends with a barrier to all its receivers, which has the report's times.
-//! `inbox` aligns the senders by these, so each stage makes the reports of a single partition.
-//! [Peers](Stages::peers) send each other no barriers: their items are a report of their own,
-//! unless a round awaits them (`turns.rs`).
+//! Each time a sender emits results, it ends them with a barrier to all its receivers, which
+//! carries the times of that emission. `inbox` aligns the senders by these barriers, so each stage
+//! emits as a single partition would. [Peers](Stages::peers) send each other no barriers: their
+//! items cause an emission of their own, unless a round awaits them (`turns.rs`).
 
 mod inbox;
 mod turns;
@@ -42,17 +42,17 @@ use inbox::{Inbox, Round};
 use turns::Turns;
 pub(super) use windows::WindowResult;
 
-/// The part of a merger that a job with several stages, or with peers, adds.
+/// A merger's state for exchanging rows. Only jobs with several stages, or with peers, have it.
 #[derive(Debug)]
 pub(super) struct Exchange {
     stages: Arc<Stages>,
     pub outbox: Outbox,
     inbox: Inbox,
-    /// Set if the task awaits the moves of its peers.
+    /// Set if this task must wait for rows that its peers move to it after a primary key change.
     turns: Option<Turns>,
-    /// The last barrier that was sent, without what concerns only its own report.
+    /// The last barrier sent, with the fields that apply only to that one emission reset.
     reached: Barrier,
-    /// For each scan: the partition of a later stage to which this one forwards its input.
+    /// For each scan: the later-stage partition to which this task forwards its input, if any.
     forwards: Vec<Option<i32>>,
     is_first: bool,
 }
@@ -81,13 +81,14 @@ impl Exchange {
         }))
     }
 
-    /// Goes on under the stages of a plan that was changed in place, which have the same layout.
+    /// Switches to the stages of a plan that was changed in place. They must have the same layout.
     pub fn change_stages(&mut self, stages: &Arc<Stages>) {
         self.outbox.labels = Labels::of(&stages.tree);
         self.stages = Arc::clone(stages);
     }
 
-    /// Returns false if the event is for this stage.
+    /// Forwards an event to the later stage that consumes it. Returns false if it is for this
+    /// stage.
     #[inline]
     pub fn forward_event(&mut self, event: &Event<'_>) -> bool {
         let Some(receiver) = self.receiver_of(event.position.partition) else {
@@ -98,7 +99,8 @@ impl Exchange {
         true
     }
 
-    /// Returns false if the partial is for this stage.
+    /// Forwards a partial to the later stage that consumes it. Returns false if it is for this
+    /// stage.
     pub fn forward_partial(&mut self, row: &RowBytes<'_>) -> bool {
         let (stages, tag) = (&*self.stages, row.accumulators.first());
         let node = tag.and_then(|tag| stages.tree.tagged.get(usize::from(*tag)));
@@ -121,8 +123,8 @@ impl Exchange {
         true
     }
 
-    /// Forwards a record that may be late, which its own stage decides. Returns false for any other
-    /// step.
+    /// Forwards a possibly late record to the later stage that classifies it. Returns false for any
+    /// other step.
     pub fn forward_step(&mut self, step: &Step) -> bool {
         let (Step::OutOfOrderEvent(OutOfOrderEvent { record, .. })
         | Step::Candidate { record, .. }) = step
@@ -158,12 +160,12 @@ impl Exchange {
         all.filter(|sender| !self.inbox.is_peer(*sender))
     }
 
-    /// See [`Stages::aligns`].
+    /// True if this stage passes only barriers that all senders have sent. See [`Stages::aligns`].
     pub fn aligns(&self) -> bool {
         self.inbox.aligns
     }
 
-    /// The barrier of a report in the middle of a batch.
+    /// The barrier to send after results that are emitted in the middle of a batch.
     pub fn next_barrier(&self) -> Barrier {
         self.reached
     }
@@ -187,22 +189,23 @@ impl Exchange {
 }
 
 impl Merger {
-    /// Takes out what the last portion of work has made for later stages. Call this after each one.
+    /// Takes the batches produced for later stages. Call this after each portion of work.
     pub fn take_exchanged(&mut self) -> Vec<ExchangeBatch> {
         (self.exchange.as_mut()).map_or_else(Vec::new, |it| it.outbox.take())
     }
 
-    /// A sender whose last record was ignored because it left a gap, and the number that is next.
+    /// A sender whose last record was ignored because of a gap, and the item number expected from
+    /// it.
     pub fn exchange_gap(&self) -> Option<(i32, u64)> {
         self.exchange.as_ref()?.inbox.gap()
     }
 
-    /// The number of items that were made for each receiver.
+    /// The number of items produced so far for each receiver.
     pub fn exchange_sent(&self) -> Vec<(i32, u64)> {
         Vec::from_iter(self.exchange.iter().flat_map(|it| it.outbox.counts()))
     }
 
-    /// The size of the items that wait for slower senders.
+    /// The bytes of the items that are buffered while waiting for slower senders.
     pub fn exchange_bytes(&self) -> usize {
         let of_turns = |it: &Exchange| it.turns.as_ref().map_or(0, Turns::bytes);
         (self.exchange.as_deref()).map_or(0, |it| it.inbox.bytes() + of_turns(it))
@@ -218,12 +221,12 @@ impl Merger {
         (self.exchange.as_ref().zip(sender)).is_some_and(|(it, sender)| it.inbox.is_peer(sender))
     }
 
-    /// The sum of the source partitions' offsets up to which all outputs have been made.
+    /// The sum of the source partitions' offsets up to which all outputs have been produced.
     pub fn source_position(&self) -> u64 {
         (self.exchange.as_ref()).map_or_else(|| self.covered(), |it| it.reached.position)
     }
 
-    /// True if all source partitions are idle, as far as this stage has heard.
+    /// True if all source partitions are idle, according to the input that this stage has received.
     pub fn are_sources_idle(&self) -> bool {
         (self.exchange.as_ref()).map_or_else(|| self.has_idle_ranges(), |it| it.reached.is_idle)
     }
@@ -237,7 +240,7 @@ impl Merger {
         !self.sources.is_empty() && self.sources.values().all(|it| it.state.idle)
     }
 
-    /// Adds the barrier that ends a batch of combine to its steps.
+    /// Queues the barrier that ends a batch from combine, as the batch's last step.
     pub(super) fn end_with_barrier(&mut self, due: Due, marks: &Marks) {
         let (position, is_idle) = (self.covered(), self.has_idle_ranges());
         if let Some(exchange) = &mut self.exchange {
@@ -253,7 +256,7 @@ impl Merger {
         }
     }
 
-    /// Applies a batch of an earlier stage.
+    /// Applies a batch of exchange records from an earlier stage.
     pub(super) fn apply_exchanged(
         &mut self,
         offsets: std::ops::Range<i64>,
@@ -292,8 +295,9 @@ impl Merger {
         Ok(outputs)
     }
 
-    /// The watermark after a later batch of an earlier stage; `None` for any other batch. `ahead`
-    /// has the watermark of each sender in the batches between, and gets those of this one.
+    /// The watermark after applying an upcoming batch from an earlier stage; `None` for any other
+    /// batch. `ahead` holds each sender's watermark in the batches in between, and is updated from
+    /// this one.
     pub(super) fn watermark_after_exchanged<'v>(
         &self,
         values: impl Iterator<Item = Option<&'v [u8]>>,
@@ -320,12 +324,14 @@ impl Merger {
         Some(watermark.max(self.watermark))
     }
 
-    /// Adds the items of the next round, if there is one, and puts its report first in the steps.
+    /// Applies the items of the next round, if any, and queues its emission ahead of the other
+    /// steps.
     pub(super) fn take_round(&mut self, outputs: &mut Outputs) -> Result<(), CodecError> {
         let Some(exchange) = &mut self.exchange else {
             return Ok(());
         };
-        // Combine does not know of the items of peers, so no later batch may ask for their results.
+        // Emit the results of peers' items at once: combine is unaware of them, so it may never
+        // request it.
         let mut after_peers = exchange.reached;
         after_peers.ends_batch = true;
         after_peers.due.and_open = matches!(self.job.emission, Emission::Every(_));
@@ -392,7 +398,8 @@ impl Merger {
     ) -> Result<(), CodecError> {
         self.counters.rows += u64::from(!matches!(item, Item::Source(..)));
         match item {
-            // A session's rows keep their place among its late candidates.
+            // Queue the row behind earlier steps, to keep a session's rows and late candidates in
+            // order.
             Item::Partial(None, row) if !steps.is_empty() => {
                 steps.push(Step::Row(steps::Row::new(&row)))
             }
@@ -467,14 +474,14 @@ impl Merger {
     }
 }
 
-/// The items of a round that are not rows, such as the events of a scan, and then its rows, merged
-/// by their times. The rows of each sender keep their order, or with `is_by_offset` those of each
-/// source partition get the order of their offsets.
+/// Splits a round into its non-row items, such as scan events, and its rows merged by time. Each
+/// sender's rows keep their order; with `is_by_offset`, each source partition's rows are in offset
+/// order instead.
 fn gathered(
     segments: &[Vec<u8>],
     is_by_offset: bool,
 ) -> Result<(Vec<Item<'_>>, impl Iterator<Item = Row<'_>>), CodecError> {
-    // The sorts move only the position, the lane and the number of each row.
+    // Sort only (position, lane, index) of each row. A lane is a sender or a source partition.
     let (mut others, mut rows, mut order) = (Vec::new(), Vec::new(), Vec::new());
     for (sender, segment) in (0..).zip(segments) {
         for item in items(segment) {
@@ -495,7 +502,7 @@ fn gathered(
     if is_by_offset {
         order.sort_by_key(|(position, lane, _)| (*lane, position.offset));
     }
-    // A row is ranked no earlier than those before it in its lane.
+    // Raise each row's sort key to its predecessor's, so that the sort keeps each lane's order.
     let mut before: Option<(Position, i32)> = None;
     for (position, lane, _) in &mut order {
         let of_lane = before.filter(|it| it.1 == *lane);

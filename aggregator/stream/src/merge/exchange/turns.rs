@@ -1,4 +1,4 @@
-//! Holds back the changes of a key until the row that moves to this key has come from its peer.
+//! Holds back the changes of a key until the row that moves to that key arrives from a peer task.
 //!
 //! The sequencer of a table of change events (`change_table/sequencer.rs`) sends an *await* where a
 //! single task would receive the move. The await, the later changes of its key, any later
@@ -29,16 +29,16 @@ use crate::operators::exchange::format::{Barrier, Item, items};
 pub(super) struct Turns {
     /// For each scan: true if this task has a share of its table, and awaits its moves.
     awaits: Vec<bool>,
-    /// The items of a round that wait, and its barrier. No other round begins meanwhile.
+    /// The held-back items of a round, and its barrier. No other round starts while this is set.
     held: Option<(Vec<u8>, Option<Barrier>)>,
-    /// The moves that have come before their turn. A peer is only so far ahead as backpressure
-    /// allows, which counts them.
+    /// Moves that arrived before their await. They count towards backpressure, which limits how far
+    /// ahead a peer can get.
     moves: BTreeMap<Vec<u8>, Vec<u8>>,
     move_bytes: usize,
 }
 
 impl Turns {
-    /// `None` unless the partition awaits moves.
+    /// Returns `None` unless the partition awaits moves.
     pub fn new(stages: &Stages, partition: i32) -> Option<Turns> {
         let awaits = |scan| (stages.peers_of(scan, partition)).is_some_and(|it| it.is_sequenced);
         let awaits = Vec::from_iter((0..stages.tree.scans.len()).map(awaits));
@@ -55,7 +55,7 @@ impl Turns {
         self.held.is_some()
     }
 
-    /// The next items whose turn has come. Each await among them has its move.
+    /// Returns the next items that are ready, with each await's move attached to it.
     pub fn next_round(&mut self, inbox: &mut Inbox) -> Result<Option<Round>, CodecError> {
         let of_peers = inbox.round_of_peers(Barrier::START);
         for segment in of_peers.iter().flat_map(|round| &round.segments) {
@@ -94,8 +94,8 @@ impl Turns {
         self.moves.insert(id, moved.to_vec());
     }
 
-    /// Returns the items of a segment that need not wait, and appends the others to `held`. Only
-    /// the sequencer's segment has any.
+    /// Returns the ready items of a segment, and appends the others to `held`. Only the sequencer's
+    /// segment has items that must wait.
     fn take_ready(&mut self, segment: &[u8], held: &mut Vec<u8>) -> Result<Vec<u8>, CodecError> {
         let mut ready = Vec::with_capacity(segment.len());
         let (mut waiting_keys, mut holds_all) = (HashSet::<&[u8]>::new(), false);
@@ -117,7 +117,7 @@ impl Turns {
         Ok(ready)
     }
 
-    /// Appends an await with its move. Returns false if that has not come.
+    /// Appends an await with its move to `ready`. Returns false if the move has not arrived.
     fn release(
         &mut self,
         event: &Event<'_>,
@@ -141,7 +141,7 @@ impl Turns {
         Ok(true)
     }
 
-    /// `None` unless the item is for a table that awaits moves. It then has one change.
+    /// Decodes an item's single change. `None` unless the item is for a table that awaits moves.
     fn change_in<'i>(&self, item: &'i [u8]) -> Result<Option<(Event<'i>, Change<'i>)>, CodecError> {
         let Item::Event(event) = Item::decode(item)? else {
             return Ok(None);
@@ -186,8 +186,8 @@ impl Turns {
     }
 }
 
-/// A move and its await have the record of their delete, and the same number of hops. A Debezium
-/// record deletes only one row.
+/// The id that matches a move to its await: the position of their delete record and the number of
+/// hops. It is unique because a Debezium record deletes only one row.
 fn id_of(event: &Event<'_>, change: &Change<'_>) -> Result<Vec<u8>, CodecError> {
     let mut id = Vec::new();
     event.position.encode(&mut id);

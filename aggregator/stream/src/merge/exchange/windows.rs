@@ -1,4 +1,5 @@
-//! Gathers the results of windows that are sharded among more tasks than may write them.
+//! Sends window results to the writer tasks, if the windows are sharded among more tasks than may
+//! write results.
 //!
 //! ```text
 //! columns of a row   group key bytes | key bytes | value optional bytes | any counts
@@ -12,10 +13,10 @@ use streamgauge_protocol::partitioner::partition_for_key;
 use super::Exchange;
 use crate::operators::exchange::format::{Item, Row};
 
-/// A result on its way to its writer.
+/// A window result that is sent to the task that writes it.
 #[derive(Debug)]
 pub struct WindowResult {
-    /// Chooses the derived partition.
+    /// Determines the partition of the derived topic.
     pub group_key: Bytes,
     pub key: Bytes,
     pub value: Option<Bytes>,
@@ -40,7 +41,7 @@ impl WindowResult {
 }
 
 impl Exchange {
-    /// Returns false if this task writes the results of its windows itself.
+    /// Sends a window result to its writer task. Returns false if this task writes it itself.
     #[inline]
     pub fn send_result(
         &mut self,

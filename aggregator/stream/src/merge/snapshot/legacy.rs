@@ -1,5 +1,5 @@
-//! Reads the snapshots of the first release. Each has the whole state, and none follows it with
-//! changes. The head and the accumulators are encoded as they are today.
+//! Reads the snapshots of the first release. Each is a full snapshot, and no incremental ones
+//! follow it. The head and the accumulators are encoded as in the current format.
 //!
 //! ```text
 //! chunk    version u8 = 1 | last u8 | number u32 LE
@@ -19,14 +19,14 @@ use crate::merge::Merger;
 
 const VERSION: u8 = 1;
 
-/// True for the first chunk of such a snapshot. Its number, 0, lies where later formats have their
-/// level.
+/// True for the first chunk of a legacy snapshot. Its chunk number, 0, is where later formats have
+/// their level.
 pub(super) fn is_first_chunk(chunk: &[u8]) -> bool {
     matches!(chunk, [_, _, 0, 0, 0, 0, ..])
 }
 
 impl Merger {
-    /// Fills a new merger.
+    /// Restores a legacy snapshot into a new, empty merger.
     pub(super) fn restore_legacy(
         &mut self,
         chunks: impl Iterator<Item = Bytes>,

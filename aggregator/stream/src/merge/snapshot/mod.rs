@@ -15,9 +15,9 @@
 //!          | if the job has a floor: see merge/floor
 //! ```
 //!
-//! A snapshot has the whole state, or the groups that have changed since the snapshot before.
-//! Chunks are made one at a time, while merge goes on. So a large state is never encoded as a
-//! whole, and nobody waits for it.
+//! A snapshot is either full or incremental, with only the groups changed since the previous one.
+//! Chunks are produced one at a time while merge continues, so a large state is never encoded all
+//! at once and does not block processing.
 
 mod legacy;
 
@@ -41,7 +41,7 @@ use crate::state::sst::RunSource;
 
 const CHUNK_HEADER_BYTES: usize = 10;
 
-/// So many items are restored together. Their groups fit the cache of a processor.
+/// The number of items restored together, so that their groups fit in the CPU cache.
 const ITEMS_MAX: usize = 64;
 
 /// A chunk is at most this long. Tests have small states and want several chunks.
@@ -71,7 +71,7 @@ pub enum SnapshotError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotChunk {
     pub bytes: Bytes,
-    /// True if the snapshot is complete with it.
+    /// True for the last chunk of the snapshot.
     pub is_last: bool,
 }
 
@@ -80,7 +80,7 @@ pub struct SnapshotChunk {
 pub struct SnapshotWriter {
     /// The next chunk's number.
     number: u32,
-    /// The bytes of the stream that come next.
+    /// Encoded stream bytes that are not yet in a chunk.
     encoded: Bytes,
 }
 
@@ -90,8 +90,8 @@ impl Merger {
         self.operator.knows_changes() && !self.spill.needs_base
     }
 
-    /// Begins a snapshot of the state after everything below [`Merger::next_offset`]. One with
-    /// changes can be restored only after the snapshot before, which must be complete.
+    /// Begins a snapshot of the state after everything below [`Merger::next_offset`]. An
+    /// incremental snapshot can be restored only after the previous one, which must be complete.
     ///
     /// With runs, this flushes all changed cells, and the snapshot needs the [`Merger::live_runs`].
     pub fn begin_snapshot(&mut self, extent: Extent) {
@@ -113,8 +113,8 @@ impl Merger {
         });
     }
 
-    /// The next chunk of the snapshot that was begun; `None` after the last one. Batches may be
-    /// applied between the chunks. After a [`Merger::run_error`], the last one never comes.
+    /// Returns the next chunk of the current snapshot; `None` after the last one. Batches may be
+    /// applied between chunks. After a [`Merger::run_error`], the last chunk is never returned.
     pub fn next_chunk(&mut self) -> Option<SnapshotChunk> {
         if self.run_error().is_some() {
             return None;
@@ -148,14 +148,14 @@ impl Merger {
         })
     }
 
-    /// Memory that the snapshot takes because merge goes on while it is written. Let the snapshot
-    /// catch up before this becomes much.
+    /// The memory for state that was encoded early because merge changed it during the snapshot.
+    /// Write out more chunks before this grows large.
     pub fn snapshot_bytes(&self) -> usize {
         self.operator.early_bytes()
     }
 
-    /// Restores a merger from a snapshot of everything and those with changes after it. The chunks
-    /// must be in their original order.
+    /// Restores a merger from a full snapshot and the incremental ones after it. The chunks must be
+    /// in their original order.
     pub fn restore<C: IntoIterator<Item = Bytes>>(
         job: Arc<Plan>,
         internal_partition: i32,
@@ -169,9 +169,9 @@ impl Merger {
         Ok(merger)
     }
 
-    /// Like [`Merger::restore`] and [`Merger::use_runs`], and also for snapshots that list runs.
-    /// The source must serve those of the last one. This reads only their first timers, and the
-    /// merger has a [`Merger::run_error`] if that fails.
+    /// Like [`Merger::restore`] followed by [`Merger::use_runs`], but also accepts snapshots that
+    /// list runs. `source` must serve the last snapshot's runs. This reads only their first timers,
+    /// and sets [`Merger::run_error`] if that fails.
     pub fn restore_with_runs<C: IntoIterator<Item = Bytes>>(
         job: Arc<Plan>,
         internal_partition: i32,
@@ -188,7 +188,8 @@ impl Merger {
         Ok(merger)
     }
 
-    /// `open_runs` gets the manifest of the last snapshot, if that has one.
+    /// Restores the snapshots in order, then calls `open_runs` with the last one's manifest, if
+    /// any.
     fn restore_chain<C: IntoIterator<Item = Bytes>>(
         &mut self,
         snapshots: impl IntoIterator<Item = C>,
@@ -338,7 +339,7 @@ fn seal_chunk(chunk: &mut [u8], number: u32, is_last: bool) {
     chunk[..4].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// The stream bytes of a chunk, which must have this number, and whether it is the last one.
+/// Validates a chunk, including its number. Returns its stream bytes and whether it is the last.
 fn open_chunk(chunk: &[u8], number: usize) -> Result<(&[u8], bool), SnapshotError> {
     let Some((header, piece)) = chunk.split_first_chunk::<CHUNK_HEADER_BYTES>() else {
         return Err(SnapshotError::Truncated { number });

@@ -15,7 +15,7 @@ use super::Counts;
 use super::moves::Moves;
 use crate::state::store::{Cell, Functions, Timers};
 
-/// The most deletes that a bag can still match with inserts from other partitions.
+/// The most deletes that a bag keeps for matching with inserts from other partitions.
 const BAG_DELETES_MAX: Knob<usize> = Knob {
     production: 256,
     test: 32,
@@ -26,26 +26,26 @@ pub enum Entry {
     #[default]
     Gone,
     Row(Image),
-    /// A marker. `is_matched` is false while no earlier row of its key has been read.
+    /// The marker of a deleted row. `is_matched` is false until an earlier row of its key is read.
     Deleted {
         stamp: Stamp,
         is_matched: bool,
     },
-    /// A marker with the rows whose primary key has become the entry's, or has been that.
+    /// A marker that holds the rows whose primary key has changed to or from this entry's key.
     Moves(Moves),
-    /// A marker while it has no rows.
+    /// Equal rows without a key. It counts as a marker while it has no rows.
     Bag(Bag),
     /// The latest truncation of a table.
     Truncated(Stamp),
     /// The number of changes that have matched no row, and have no marker.
     Unmatched(u64),
-    /// Says that an expendable row has been dropped, so that a delete need not match a row.
+    /// Present once an expendable row has been dropped, so that a delete need not match a row.
     HasDroppedRows,
-    /// Says that records of the topic were missing, so that a key may have had earlier versions.
+    /// Present if records of the topic were missing, so that a key may have had earlier versions.
     HasGaps,
 }
 
-/// The place of a change among those of its table.
+/// The position of a change in the order of its table's changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stamp {
     /// See [`Change::order`].
@@ -60,11 +60,12 @@ pub struct Stamp {
 pub struct Image {
     pub stamp: Stamp,
     pub row: Vec<u8>,
-    /// The members that its change has left out, each with the change that its value is from.
+    /// The members that the row's change omitted, each with the stamp of the change that supplied
+    /// its value, if any.
     pub kept: BTreeMap<String, Option<Stamp>>,
     pub document: Option<Box<str>>,
     pub has_substitute_time: bool,
-    /// See [`Action::Set`]. Such a row is a marker.
+    /// See [`Action::Set`]. An expendable row counts as a marker.
     pub is_expendable: bool,
 }
 
@@ -73,9 +74,9 @@ pub struct Image {
 pub struct Bag {
     inserts: Vec<Stamp>,
     deletes: Vec<Stamp>,
-    /// The number of `deletes` that find no row.
+    /// The number of `deletes` that match no insert.
     unmatched: usize,
-    /// The number of older deletes that have found none.
+    /// The number of older, evicted deletes that matched no insert.
     dropped_unmatched: u64,
 }
 
@@ -90,14 +91,15 @@ impl Stamp {
         }
     }
 
-    /// True if the truncation follows this change, unless they name different tables.
+    /// True if the truncation follows this change and they do not name different tables.
     pub fn is_ended_by(&self, truncation: &Stamp) -> bool {
         let tables = [self.table, truncation.table];
         self.precedes(truncation) && (tables[0] == tables[1] || tables.contains(&0))
     }
 
-    /// Offsets decide within a partition, and otherwise the first number that both changes have and
-    /// in which they differ. Without one, neither precedes the other.
+    /// True if this change is before `other`. Within a partition, offsets decide. Otherwise the
+    /// first `order` field that is known in both and differs decides; if none does, neither
+    /// precedes.
     pub fn precedes(&self, other: &Stamp) -> bool {
         if self.position.partition == other.position.partition {
             return self.position.offset < other.position.offset;
@@ -111,7 +113,7 @@ impl Stamp {
         (self.position.partition, self.position.offset)
     }
 
-    /// True if both have the same place in the database's log, as far as they tell.
+    /// True if both changes have the same position in the database's log, as far as it is known.
     fn repeats(&self, other: &Stamp) -> bool {
         self.order[1..4] == other.order[1..4]
     }
@@ -136,7 +138,7 @@ impl Stamp {
 }
 
 impl Image {
-    /// `None` unless the change sets a row.
+    /// The row version that a change sets; `None` for any other action.
     pub fn of(change: &Change<'_>, stamp: Stamp) -> Option<Image> {
         let Action::Set {
             has_substitute_time,
@@ -157,8 +159,8 @@ impl Image {
         })
     }
 
-    /// Takes the members that it lacks from an earlier version, unless it has them from a later
-    /// one. Returns its former row if it has taken any.
+    /// Fills in omitted members from an earlier version, unless they already come from a later one.
+    /// Returns the previous row if any member was filled in.
     pub fn absorb(&mut self, earlier: &Image, input: &Input) -> Option<Vec<u8>> {
         let taken = self.kept.iter().filter_map(|(name, own)| {
             let offered = *earlier.kept.get(name).unwrap_or(&Some(earlier.stamp));
@@ -173,7 +175,7 @@ impl Image {
         Some(std::mem::replace(&mut self.row, row))
     }
 
-    /// Makes all values that it has those of this change.
+    /// Sets the stamp, and attributes all the values that the row has to that change.
     pub fn restamp(&mut self, stamp: Stamp) {
         self.stamp = stamp;
         self.kept.retain(|_, from| from.is_none());
@@ -232,7 +234,7 @@ impl Bag {
         }
     }
 
-    /// True if a recent insert of another record has the same, known place in the database's log.
+    /// True if a recent insert from another record has the same, known database log position.
     pub fn has_insert(&self, stamp: &Stamp) -> bool {
         let mut recent = self.inserts.iter().rev().take(BAG_DELETES_MAX.get());
         stamp.order[2..4] != [0, 0]
@@ -245,7 +247,7 @@ impl Bag {
         self.dropped_unmatched = 0;
     }
 
-    /// An update deletes its old row before it inserts the new one.
+    /// Counts the inserts before a delete. An update's own insert comes after its delete.
     fn inserts_before(&self, delete: &Stamp) -> usize {
         (self.inserts).partition_point(|it| !delete.precedes(it) && it.record() != delete.record())
     }
@@ -260,7 +262,7 @@ impl Bag {
         (self.inserts.len() + self.unmatched).saturating_sub(self.deletes.len())
     }
 
-    /// Leaves out the deletes that were delivered twice.
+    /// The number of unmatched deletes, excluding duplicate deliveries.
     fn unmatched(&self) -> u64 {
         let deletes = self
             .deletes
@@ -280,7 +282,7 @@ impl Entry {
         }
     }
 
-    /// The latest change of a row with a key.
+    /// The stamp of the latest change, if this entry belongs to a row with a key.
     pub fn stamp(&self) -> Option<&Stamp> {
         match self {
             Entry::Row(image) => Some(&image.stamp),
@@ -290,7 +292,7 @@ impl Entry {
         }
     }
 
-    /// Returns the number of its rows before and after.
+    /// Applies `change` to the entry's bag. Returns the bag's row counts before and after.
     pub fn change_bag(&mut self, change: impl FnOnce(&mut Bag)) -> (usize, usize) {
         let mut bag = match std::mem::take(self) {
             Entry::Bag(bag) => bag,
@@ -334,7 +336,7 @@ impl Entry {
 impl Cell for Entry {
     type Context = Functions;
 
-    /// The deadlines only queue the markers. No clock reaches them.
+    /// Gives markers a deadline only to queue them for eviction. No clock triggers it.
     fn timers(&self) -> Option<Timers> {
         (!matches!(self, Entry::Gone)).then(|| Timers {
             deadline: self.is_marker().then_some(0),

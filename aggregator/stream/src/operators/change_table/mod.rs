@@ -2,8 +2,8 @@
 //!
 //! The changes of a row may be in several partitions: a key moves when its schema changes, and rows
 //! without a key and truncations go to any partition. So each change has a [`Stamp`], and the rows
-//! depend on the stamps, not on the order of reading. A deleted row leaves a *marker*, which tells
-//! a change that was overtaken from a new one. Most rows that fail the filter are markers too.
+//! depend on the stamps, not on the order of reading. A deleted row leaves a *marker*, which
+//! distinguishes an outdated change from a new one. Most rows that fail the filter are markers too.
 //!
 //! ```text
 //! key of an entry   kind u8 | scope bytes | identity
@@ -37,13 +37,13 @@ use moves::Move;
 pub(super) use truncation::defer;
 use truncation::{Deferred, Truncation};
 
-/// The most markers. The oldest goes first.
+/// The most markers that a table keeps. The oldest is evicted first.
 const MARKERS_MAX: Knob<u64> = Knob {
     production: 32_768,
     test: 64,
 };
 
-/// The kinds of keys. A bag counts equal rows without a key, and each of them is a copy.
+/// The first byte of an entry's key. A `BAG` counts equal keyless rows, each stored as a `COPY`.
 const ROW: u8 = 0;
 const BAG: u8 = 1;
 const COPY: u8 = 2;
@@ -58,27 +58,27 @@ pub(super) struct ChangeTable {
     entries: Store<Entry>,
     /// The sum over all entries.
     counts: Counts,
-    /// Both are empty between two reports.
+    /// The truncation in progress and the events waiting for it. Both are empty between reports.
     truncation: Option<Truncation>,
     pub(crate) deferred: VecDeque<Deferred>,
-    /// Set if other tasks have the rows of other identities.
+    /// Set if the table is sharded by row identity across several tasks.
     peers: Option<Peers>,
-    /// The moves that the last event has made for them, each with its internal partition.
+    /// The moves that the last event produced for peers, each with the peer's internal partition.
     outgoing: Vec<(i32, Vec<u8>)>,
-    /// Set in a sequencer, which passes the changes on to these tasks.
+    /// Set only in a sequencer: the tasks to which it forwards the changes.
     divides_among: Option<Peers>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
-    /// Without the expendable ones.
+    /// The number of rows, excluding expendable ones.
     rows: u64,
     markers: u64,
     unmatched: u64,
     incomplete: u64,
 }
 
-/// The scan of a table, and the target of the rows that change.
+/// A table's scan input, and the destination for its changed rows.
 pub(super) struct Output<'o> {
     pub input: &'o Input,
     pub adds_key: bool,
@@ -88,7 +88,7 @@ pub(super) struct Output<'o> {
 pub(super) enum Target<'t> {
     /// Takes retractions and inserts.
     Rows(&'t mut Changes),
-    /// Takes the events of a lookup's table. With `has_history`, also those that were overtaken.
+    /// Takes the events of a lookup's table. With `has_history`, that includes superseded versions.
     Versions {
         events: &'t mut Vec<(Position, Vec<u8>)>,
         has_history: bool,
@@ -96,7 +96,7 @@ pub(super) enum Target<'t> {
 }
 
 impl ChangeTable {
-    /// `None` unless the events of a scan are changes in this internal partition.
+    /// Returns `None` unless this internal partition receives the scan's events as changes.
     pub fn new(
         tree: &Tree,
         stages: Option<&Arc<Stages>>,
@@ -113,8 +113,8 @@ impl ChangeTable {
         })
     }
 
-    /// Takes [`Event::follows_gap`], and returns whether any gap precedes the event. A task that
-    /// awaits moves takes its events out of order, and its sequencer has told it that already.
+    /// Records [`Event::follows_gap`], and returns whether any gap precedes the event. A task that
+    /// awaits moves gets its events out of order, so it uses the flag as its sequencer has set it.
     ///
     /// [`Event::follows_gap`]: streamgauge_aggregates::partial::Event::follows_gap
     pub fn note_gap(&mut self, follows_gap: bool) -> bool {
@@ -128,8 +128,8 @@ impl ChangeTable {
         follows_gap || had_gaps
     }
 
-    /// True for an insert without a key that may be a redelivery. It counts anyway, since the equal
-    /// rows of a snapshot or a COPY look the same.
+    /// True for a keyless insert that may be a redelivery. The insert is applied anyway, since
+    /// equal rows from a snapshot or a COPY look the same.
     pub fn repeats_insert(&mut self, change: &Change<'_>, position: Position) -> bool {
         if !change.is_keyless || !matches!(change.action, Action::Set { .. }) {
             return false;
@@ -139,7 +139,7 @@ impl ChangeTable {
         matches!(self.entries.get(&key), Some(Entry::Bag(bag)) if bag.has_insert(&stamp))
     }
 
-    /// Fails if a patch gives an unreadable row.
+    /// Applies a change to the table. Fails if a patch results in an unreadable row.
     pub fn apply(
         &mut self,
         change: &Change<'_>,
@@ -157,7 +157,7 @@ impl ChangeTable {
         Ok(())
     }
 
-    /// Returns the move of a deleted row whose primary key has changed.
+    /// Updates the affected rows. Returns the move, if the change deletes a row to change its key.
     fn change_rows(
         &mut self,
         change: &Change<'_>,
@@ -321,7 +321,7 @@ impl ChangeTable {
         }
     }
 
-    /// Counts changes without a row that no later read can match.
+    /// Adds to the count of changes that matched no row and can no longer be matched later.
     fn note_unmatched(&mut self, count: u64) {
         if count > 0 {
             self.update(&[UNMATCHED], |entry| {
@@ -336,7 +336,7 @@ impl ChangeTable {
         self.counts += after;
         self.counts -= before;
         if after.markers > before.markers {
-            // Equal deadlines are in the order in which their keys came.
+            // Reinsert the marker to queue it last: equal deadlines fire in insertion order.
             let marker = self.entries.update(key, std::mem::take);
             self.entries.update(key, |entry| *entry = marker);
         }
@@ -350,7 +350,7 @@ impl ChangeTable {
         }
     }
 
-    /// The entries that `limits.groups_per_partition` does not count: all but the rows.
+    /// The number of entries that `limits.groups_per_partition` does not count: all but the rows.
     pub fn uncounted(&self) -> usize {
         let entries = self.size().groups;
         entries.saturating_sub(self.counts.rows as usize)
@@ -419,7 +419,7 @@ impl Output<'_> {
         }
     }
 
-    /// Gives the current row the values that it has kept from an earlier one.
+    /// Fills in the current row's omitted members from an earlier version, and emits the change.
     fn complete(&mut self, key: &[u8], current: &mut Image, earlier: &Image) {
         if let Some(row) = current.absorb(earlier, self.input) {
             let (stamp, new) = (current.stamp, Some(&*current));
@@ -432,7 +432,7 @@ impl Output<'_> {
         }
     }
 
-    /// Takes a row that has been replaced already, and the deletion that has ended it.
+    /// Emits an already superseded row and the deletion that ended it, if the target keeps history.
     fn overtaken(&mut self, key: &[u8], row: Option<&Image>, deletion: Option<Position>) {
         if !matches!(self.target, Target::Versions { has_history, .. } if has_history) {
             return;

@@ -1,13 +1,14 @@
 //! Carries the large values of a row through a change of its primary key, which Debezium sends as
 //! a delete that names the new key and an insert with placeholders.
 //!
-//! The deleted row goes to the new key as a *move*, in this task or in a
+//! The deleted row is sent to the new key as a *move*, in this task or in a
 //! [peer](streamgauge_physical_plan::tree::Peers). It may arrive before the insert, or after the
-//! new row has changed its key again. So a key remembers the moves that wait for their insert, and
-//! its own rows that have left, with their values if a late move can still complete these.
+//! new row has changed its key again. So a key stores *arrivals*, the moves that wait for their
+//! insert, and *departures*, the rows that have left it, with their values if a late move can still
+//! complete them.
 //!
-//! With a sequencer, a task takes a move at its [`Action::Await`]. Each await must get a move, so
-//! one without an image says that there is nothing to inherit.
+//! With a sequencer, a task applies a move at its [`Action::Await`]. Each await must receive a
+//! move, so a move without an image means that there is nothing to inherit.
 //!
 //! ```text
 //! move    hops unsigned | image, if any
@@ -25,21 +26,21 @@ use super::{ChangeTable, MOVED, Output, ROW, key_of};
 use crate::operators::exchange::format::Item;
 use crate::operators::exchange::outbox::Outbox;
 
-/// The most arrivals, and the most departures, of one key. The oldest goes first.
+/// The most arrivals, and the most departures, kept for one key. The oldest is evicted first.
 const MOVES_MAX: usize = 256;
-/// A move follows its row through at most so many keys. Contradictory stamps can form a cycle.
+/// The most keys through which a move follows its row. Contradictory stamps can form a cycle.
 const HOPS_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Default)]
 pub struct Moves {
-    /// Each has the stamp of its delete.
+    /// Moved rows that wait for their insert, each with the stamp of its delete.
     arrivals: Vec<Image>,
     departures: Vec<Departure>,
 }
 
 #[derive(Debug)]
 struct Departure {
-    /// That of the delete.
+    /// The stamp of the delete.
     stamp: Stamp,
     to: Box<[u8]>,
     image: Image,
@@ -52,8 +53,9 @@ pub(super) struct Move {
 }
 
 impl ChangeTable {
-    /// Notes that a row has left for the identity `to`, and returns its move. A sequencer has no
-    /// rows, and a task may not have read this one, but both must know the same departures.
+    /// Records that a row has moved to the identity `to`, and returns its move if `row` is known.
+    /// The departure is recorded even without a row, so that the sequencer and the tasks agree on
+    /// it.
     pub(super) fn depart(
         &mut self,
         delete: &Change<'_>,
@@ -71,7 +73,7 @@ impl ChangeTable {
         first
     }
 
-    /// The stamp and the new identity of the first row that has left an identity after a change.
+    /// The stamp and the new identity of the first row that left `identity` after `stamp`.
     pub(super) fn departure_after(
         &self,
         scope: &[u8],
@@ -86,8 +88,8 @@ impl ChangeTable {
         Some((departure.stamp, departure.to.clone()))
     }
 
-    /// Sends a move on its way to the identity `to`. A task that awaits it gets one in any case,
-    /// also this task, whose changes of that key may be held back.
+    /// Sends a move to the identity `to`. With a sequencer, a move is always sent, even an empty
+    /// one and even to this task, which may be holding back the changes of that key.
     pub(super) fn pass_on(
         &mut self,
         scope: &[u8],
@@ -103,7 +105,7 @@ impl ChangeTable {
         self.outgoing.push((peers.of(to), event));
     }
 
-    /// Takes a change with [`Action::Inherit`], or an [`Action::Await`] with its move.
+    /// Applies a change with [`Action::Inherit`], or an [`Action::Await`] with its move.
     pub fn take_move(
         &mut self,
         change: &Change<'_>,
@@ -152,7 +154,7 @@ impl ChangeTable {
         }
     }
 
-    /// Follows a row from key to key, as far as this task has these.
+    /// Follows a moved row from key to key, and forwards the move once a key belongs to a peer.
     fn follow(&mut self, scope: &[u8], mut next: Option<Move>, out: &mut Output<'_>) {
         while let Some(moving) = next.filter(|it| it.hops < HOPS_MAX) {
             if let Some(peer) = self.peers.as_ref().and_then(|it| it.other(&moving.to)) {
@@ -164,7 +166,8 @@ impl ChangeTable {
         }
     }
 
-    /// Returns the next move, if the row has left its key and has got a value since.
+    /// Applies a move at its destination key. Returns the next move, if the row has already left
+    /// that key and this move has given it a value.
     fn arrive(&mut self, scope: &[u8], moving: Move, out: &mut Output<'_>) -> Option<Move> {
         let Move { to, image, hops } = moving;
         let (moved_key, key) = (key_of(MOVED, scope, &to), key_of(ROW, scope, &to));
@@ -220,7 +223,7 @@ impl Departure {
     }
 }
 
-/// The event of a move to an identity, or of the await for it.
+/// Encodes the event for a move to the identity `to`, or for the await of that move.
 pub(super) fn encode_move(
     scope: &[u8],
     to: &[u8],

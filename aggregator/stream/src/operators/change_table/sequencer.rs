@@ -1,7 +1,7 @@
-//! Divides the changes of a table among its tasks in one order, for results that become final.
+//! Distributes a table's changes to its tasks in a single order, for results that become final.
 //!
 //! Combine cannot do that: after its crash, two tasks may get the source partitions in different
-//! orders. The sequencer's items follow from its own log. It keeps no rows.
+//! orders. The sequencer's output depends only on its own log. It keeps no rows.
 //!
 //! After a delete that names a new key, it sends the task of that key an *await*; see
 //! `exchange/turns.rs`. If the row is known to have left that key too, each further key gets one.
@@ -63,11 +63,11 @@ impl ChangeTable {
         Ok(())
     }
 
-    /// Notes the departure of a deleted row, and returns the keys that its move may reach.
+    /// Records the departure of a deleted row, and returns the keys that its move may reach.
     fn way_of(&mut self, delete: &Change<'_>, mut stamp: Stamp, to: &[u8]) -> Vec<Box<[u8]>> {
         self.depart(delete, (stamp, to), None);
         let (mut way, mut passed) = (vec![Box::<[u8]>::from(to)], BTreeSet::new());
-        // Contradictory stamps can form a cycle.
+        // Stop at a repeated departure, because contradictory stamps can form a cycle.
         while let Some(key) = way.last()
             && let Some((later, next)) = self.departure_after(delete.scope(), key, &stamp)
             && passed.insert(later.position)

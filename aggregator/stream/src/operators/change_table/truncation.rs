@@ -1,7 +1,7 @@
 //! Truncates a table in portions, since it may be larger than memory.
 //!
-//! The rows go in the order of their keys, because a replay must emit them in the same order. Runs
-//! are not in that order, so each pass over the table lists the next keys that fit into memory.
+//! Rows are removed in key order, because a replay must emit them in the same order. Runs are not
+//! sorted that way, so each pass over the table lists the next keys that fit into memory.
 //!
 //! Events that would reach the same inbox or lookup table are deferred until the truncation ends.
 //! The next report refills the inbox before each step, so that the steps are the same as if it had
@@ -24,12 +24,12 @@ const KEYS_BYTES_MAX: Knob<usize> = Knob {
     production: 32 << 20,
     test: 16 << 10,
 };
-/// A portion ends after entries of this size.
+/// The total size of the entries that one portion of a truncation removes.
 const PORTION_BYTES: Knob<usize> = Knob {
     production: 256 << 10,
     test: 400,
 };
-/// The size of an entry beside its row.
+/// The estimated size of an entry, excluding its row.
 const ENTRY_BYTES: usize = 256;
 
 type Key = SmallVec<u8, 24>;
@@ -38,7 +38,7 @@ type Key = SmallVec<u8, 24>;
 pub(super) struct Truncation {
     table: Box<[u8]>,
     stamp: Stamp,
-    /// The keys that the last pass has listed, the next one last.
+    /// The remaining keys from the last pass, in reverse order.
     keys: Vec<Key>,
     /// The key with which the next pass begins, if one is needed.
     next_pass: Option<Key>,
@@ -87,12 +87,12 @@ impl ChangeTable {
         self.truncation.is_some()
     }
 
-    /// Keeps the changes that follow the truncation in its own event.
+    /// Defers the changes that follow the truncation within the same event.
     pub fn defer_rest(&mut self, rest: &Event<'_>, late_at: i64) {
         self.deferred.push_front(Deferred::new(rest, late_at));
     }
 
-    /// Takes out the next portion of rows, if the table is being truncated.
+    /// Removes the next portion of rows, if the table is being truncated.
     pub fn go_on(&mut self, out: &mut Output<'_>) {
         let Some(mut truncation) = self.truncation.take() else {
             return;
@@ -120,8 +120,8 @@ impl ChangeTable {
         self.truncation = Some(truncation);
     }
 
-    /// The least keys from `first` on that a truncation affects, the greatest first, and the least
-    /// one that did not fit.
+    /// Lists the smallest keys from `first` on that a truncation affects, in descending order. Also
+    /// returns the smallest key that did not fit into memory.
     fn list_keys(&self, first: &[u8], truncation: &Stamp) -> (Vec<Key>, Option<Key>) {
         let bytes_of = |key: &Key| size_of::<Key>() + usize::from(key.spilled()) * key.len();
         let (mut keys, mut bytes, mut next) = (BinaryHeap::<Key>::new(), 0, None::<Key>);
@@ -164,7 +164,7 @@ pub(crate) fn destination(tree: &Tree, scan: usize) -> Destination {
     }
 }
 
-/// Returns false unless the event must wait for the truncation of one of the scans' tables.
+/// Defers the event and returns true if a table with the same destination is being truncated.
 #[inline]
 pub(in crate::operators) fn defer(
     tree: &Tree,

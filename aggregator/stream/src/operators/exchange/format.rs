@@ -31,7 +31,7 @@ use streamgauge_common::codec::{
 
 use crate::operators::operator::Due;
 
-/// No level of the partials' format is this high.
+/// The first byte of an exchange record. It is above any level of the partials' format.
 const RECORD: u8 = 225;
 
 const ROW: u8 = 1;
@@ -52,7 +52,7 @@ pub fn is_exchange_record(value: &[u8]) -> bool {
 pub struct Record<'a> {
     pub sender: i32,
     pub first: u64,
-    /// That of the sender's last barrier, up to the end of this record.
+    /// The watermark of the sender's last barrier, up to the end of this record.
     pub watermark: i64,
     pub items: &'a [u8],
 }
@@ -60,13 +60,14 @@ pub struct Record<'a> {
 #[derive(Clone, Copy, Debug)]
 pub enum Item<'a> {
     Row(Row<'a>),
-    /// With the node of its aggregate, unless it has a tag.
+    /// A partial aggregate, with the node of its aggregate unless the partial has a tag.
     Partial(Option<usize>, RowBytes<'a>),
     /// A partial of the running total; see `labels.rs`.
     Labelled(RowBytes<'a>),
     Event(Event<'a>),
     Whole(&'a [u8]),
-    /// The earliest substitute time among the versions that a sender has made for a lookup.
+    /// The earliest substitute time among the table versions that a sender has produced for a
+    /// lookup.
     SubstituteTime {
         node: usize,
         time: i64,
@@ -97,7 +98,7 @@ pub struct Barrier {
     pub first_time: i64,
     pub is_backlog: bool,
     pub is_idle: bool,
-    /// True if it is the last barrier for a batch of combine.
+    /// True if this is the last barrier for a batch from combine.
     pub ends_batch: bool,
     /// The id of combine's flush, if the job
     /// [aligns](streamgauge_physical_plan::tree::Stages::aligns) its barriers. `None` after a
@@ -130,7 +131,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The encoded items in a record or a queue. Stop at the first error.
+/// Iterates over the encoded items in a record or a queue. The caller must stop at the first error.
 pub fn items(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], CodecError>> {
     let mut reader = Reader::new("exchange record", bytes);
     std::iter::from_fn(move || (!reader.is_empty()).then(|| reader.bytes()))
@@ -244,7 +245,7 @@ fn read_partial<'a>(reader: &mut Reader<'a>) -> Result<RowBytes<'a>, CodecError>
 }
 
 impl Barrier {
-    /// What holds before a sender's first barrier.
+    /// The initial value, used until a sender's first barrier arrives.
     pub(crate) const START: Barrier = Barrier {
         position: 0,
         watermark: WATERMARK_MIN,
@@ -259,7 +260,8 @@ impl Barrier {
         flush: None,
     };
 
-    /// Barriers are in this order in each sender, and in a job with one partition.
+    /// The sort key of barriers. Each sender emits them in this order, as does a single-partition
+    /// job.
     pub(crate) fn rank(&self) -> (u64, i64) {
         (self.position, self.watermark)
     }

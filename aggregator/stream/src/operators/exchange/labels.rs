@@ -1,6 +1,6 @@
-//! The partials of a running total between two stages. Each stage converts its state at the fence
-//! in its own log, so partials of an earlier declaration can arrive after a
-//! change in place. Their accumulators therefore name their calls.
+//! Labels the partials of a running total that pass between two stages. Each stage converts its
+//! state at the fence in its own log, so partials of an earlier declaration can arrive after a
+//! change in place. Each accumulator therefore carries a label that identifies its aggregate call.
 //!
 //! ```text
 //! accumulators   until the end, each: the call's label, 4 bytes | the accumulator, bytes
@@ -43,12 +43,13 @@ impl Labels {
         reader.finish()
     }
 
-    /// Appends an accumulator for each aggregate: an empty one if the sender lacked the call.
+    /// Strips the labels, and appends one accumulator per call: an empty one if the sender lacked
+    /// it.
     pub fn remove(&self, labelled: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError> {
         let all = Reader::new("labelled accumulators", labelled);
         let mut next = all.clone();
         for (label, function) in &self.calls {
-            // Unless the declaration has changed, the next one is the right one.
+            // Try the next accumulator first: it matches unless the declaration has changed.
             let found = match find(&mut next, label)? {
                 None => find(&mut all.clone(), label)?,
                 found => found,
@@ -62,7 +63,7 @@ impl Labels {
     }
 }
 
-/// Reads up to the accumulator with this label.
+/// Advances `reader` to the accumulator with this label, and returns it.
 fn find<'a>(reader: &mut Reader<'a>, label: &Label) -> Result<Option<&'a [u8]>, CodecError> {
     while !reader.is_empty() {
         let (own, accumulator) = (reader.exact(label.len())?, reader.bytes()?);
@@ -73,7 +74,7 @@ fn find<'a>(reader: &mut Reader<'a>, label: &Label) -> Result<Option<&'a [u8]>, 
     Ok(None)
 }
 
-/// Labels are in the internal log, so they must not change.
+/// Hashes the text of a call. Labels are stored in the internal log, so this must not change.
 fn label_of(call: &str) -> Label {
     let hash = hash_text(HASH_START, call);
     ((hash ^ (hash >> 32)) as u32).to_le_bytes()

@@ -30,25 +30,25 @@ pub struct ExchangeBatch {
 #[derive(Debug)]
 pub struct Outbox {
     sender: i32,
-    /// By internal partition. `None` for those to which this one does not send.
+    /// The channel to each internal partition; `None` for those to which this task does not send.
     channels: Vec<Option<Channel>>,
-    /// The size of the items that have not been taken.
+    /// The size of the items that `take` has not yet returned.
     bytes: usize,
-    /// For the next barrier.
+    /// The earliest input time since the last barrier, which the next barrier will carry.
     first_time: i64,
     /// Set if the job is a running total.
     pub labels: Option<Labels>,
-    /// Memory for the accumulators of a partial.
+    /// A reusable buffer for the accumulators of a partial.
     pub(crate) accumulators: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
 struct Channel {
-    /// True if the receiver goes by whole batches of combine, and needs no other barriers.
+    /// True if the receiver needs only the barriers that end a batch from combine.
     gathers: bool,
-    /// True if it needs no barriers at all.
+    /// True if the receiver is a peer, which needs no barriers.
     is_peer: bool,
-    /// The number of the first of `items`, and that of the next one.
+    /// The sequence numbers of the first item in `items` and of the next item to be added.
     first: u64,
     next: u64,
     watermark: i64,
@@ -104,15 +104,15 @@ impl Outbox {
         self.send(receiver, &Item::Source(position, &encoded));
     }
 
-    /// Sends a partial, without a tag, for this node. Returns false, and sends nothing, unless the
-    /// node is the running total.
+    /// Sends an untagged partial for `node` with labels. Returns false, and sends nothing, unless
+    /// the node is the running total.
     pub(crate) fn send_labelled(&mut self, receiver: i32, node: usize, row: &RowBytes<'_>) -> bool {
         let Some(labels) = self.labels.as_ref().filter(|it| it.node == node) else {
             return false;
         };
         let mut labelled = std::mem::take(&mut self.accumulators);
         labelled.clear();
-        // A damaged partial goes on as it is, so that its receiver reports it.
+        // The caller sends a corrupt partial without labels, so that the receiver reports it.
         let is_whole = labels.add(row.accumulators, &mut labelled).is_ok();
         if is_whole {
             let accumulators = &labelled[..];
@@ -162,7 +162,7 @@ impl Outbox {
         batches.collect()
     }
 
-    /// The number of items so far, by receiver.
+    /// The number of items sent so far to each receiver.
     pub(crate) fn counts(&self) -> impl Iterator<Item = (i32, u64)> {
         let all = (0..).zip(&self.channels);
         all.filter_map(|(at, channel)| Some((at, channel.as_ref()?.next)))
@@ -184,7 +184,7 @@ impl Outbox {
 }
 
 impl Channel {
-    /// Returns the item's size.
+    /// Appends an item, and returns its encoded size.
     #[inline]
     fn push(&mut self, sender: i32, item: &Item<'_>) -> usize {
         let before = self.items.len();

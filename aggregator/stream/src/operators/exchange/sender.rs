@@ -1,4 +1,4 @@
-//! Stands in for a node of another stage, and sends it the rows that reach it here. Where it can,
+//! A proxy for a node of another stage, which forwards its input rows to that node. Where it can,
 //! it first does a part of the node's work; see [`Local`].
 
 use std::collections::HashMap;
@@ -35,7 +35,7 @@ struct Routes {
     node: usize,
     /// The first partition of the node's stage.
     first: i32,
-    /// By side. `None` if this stage has no rows for it.
+    /// The route for each input side; `None` if this stage has no rows for that side.
     sides: [Option<Route>; 2],
     /// True if a later operator may find an out-of-order event late, and then needs its source
     /// record.
@@ -45,13 +45,14 @@ struct Routes {
 #[derive(Debug)]
 enum Work {
     None,
-    /// With a fold for each receiver, which is empty between two reports.
+    /// Pre-aggregates into one fold per receiver. The folds are empty between reports.
     Partials(Box<Grouping>, Vec<Fold>),
-    /// With memory for the rank's output.
+    /// Ranks locally. `Changes` is a buffer for the rank's output.
     Rank(Arc<Rank>, Box<RankExecutor>, Changes),
-    /// With the first keys among the rows of this report, and the latest row that they beat.
+    /// Drops rows that cannot rank. Holds this report's top sort keys, and the latest row they
+    /// beat.
     Contenders(Arc<Rank>, Vec<Ordered>, Beaten),
-    /// For a lookup in a view. With the earliest substitute time among the rows of this report.
+    /// Forwards a view's rows to a lookup. Holds the earliest substitute time in this report.
     Versions(Arc<Join>, Option<i64>),
 }
 
@@ -119,7 +120,7 @@ impl Sender {
 }
 
 impl Routes {
-    /// The receiver's number within its stage.
+    /// The index, within its stage, of the task that receives a row.
     #[inline]
     fn receiver(&self, head: Head, row: &[u8]) -> i32 {
         let route = self.sides[head.side].as_ref();
@@ -168,7 +169,8 @@ impl Routes {
         }
     }
 
-    /// Sends the changes of a local rank, except those of rows that have only moved.
+    /// Sends the changes of a local rank, except for rows of which only the rank number has
+    /// changed.
     fn send_ranked(&self, rank: &Rank, ranked: &mut Changes, context: &mut Context<'_>) {
         let rows = Vec::from_iter(ranked.iter().map(|(head, row)| {
             let (at, columns) = (head.position, &row[..row.len() - RANK_BYTES]);
@@ -185,7 +187,7 @@ impl Routes {
                 continue;
             }
             *sum -= sign(head);
-            // A rank that takes no retractions drops the beaten rows itself.
+            // Send retractions only if the rank takes them. Otherwise it drops beaten rows itself.
             if rank.takes_retractions || !head.is_retraction() {
                 self.send(Head { side: 0, ..*head }, row.3, context);
             }
@@ -195,7 +197,7 @@ impl Routes {
     }
 }
 
-/// Adds a row to the first keys so far. Returns false if they leave no place for it.
+/// Adds a row to the top sort keys so far. Returns false if it ranks beyond the limit.
 fn contends(rank: &Rank, first: &mut Vec<Ordered>, row: Ordered) -> bool {
     let at = first.partition_point(|other| other.precedes(&row));
     let is_tie = first.get(at).is_some_and(|other| other.keys == row.keys);
@@ -242,7 +244,8 @@ impl Executor for Sender {
             Work::Contenders(rank, first, beaten) => {
                 let ordered = Ordered::of_keys(&rank.order_by, false, head.position, row);
                 let has_ttl = rank.time_to_live_ms.is_some();
-                // A row that may be sent later must have no failure to count here.
+                // With a TTL a dropped row may be sent later, so never drop one with a failure,
+                // which would be counted here too.
                 let is_left_out = ordered.is_ok_and(|it| !contends(rank, first, it))
                     && !(has_ttl && row.row.take_failures().is_some());
                 if is_left_out && has_ttl {
@@ -255,8 +258,9 @@ impl Executor for Sender {
                     matches!(&context.node.kind, Kind::Aggregate(it) if it.windows.is_some());
                 let receiver = self.routes.receiver(head, row.bytes);
                 let fold = &mut folds[receiver as usize];
-                // A window itself reports the rows that are late or unreadable. A total gets no
-                // rows, since a change in place may give it other columns.
+                // Send a window's late or unreadable rows unfolded, so that the window reports
+                // them. A total gets only partials, since a change in place may give it other
+                // columns.
                 let is_folded = !(has_windows && head.time() <= context.clock.closed_at)
                     && match fold.add(grouping, head.time(), head.position, &row.row) {
                         Err(reason) if !has_windows => return Err(reason),
@@ -269,14 +273,14 @@ impl Executor for Sender {
             }
         };
         if !is_taken {
-            // The receiver evaluates the row again, and counts what fails.
+            // Discard the failures: the receiver evaluates the row again and counts them.
             _ = (row.row.take_failures(), row.row.unconverted.take());
             self.routes.send(head, row.bytes, context);
         }
         Ok(())
     }
 
-    /// Sends a version to the partition of its lookup key, and its notice to the others.
+    /// Sends a table version to the partition of its lookup key, and a `Notice` to the others.
     fn add_versions(
         &mut self,
         event: &Event<'_>,

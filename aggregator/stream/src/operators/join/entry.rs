@@ -1,11 +1,11 @@
-//! A stored row of a join. With short columns, it takes one line of the processor's cache.
+//! A stored row of a join. With short columns, it fits in one CPU cache line.
 
 use std::cell::Cell;
 
 use streamgauge_aggregates::accumulator::Position;
 
 const INLINE_BYTES: usize = 38;
-/// The memory of an entry beside its columns, with the spare room of its collection.
+/// The memory of an entry excluding its columns, but including its collection's spare capacity.
 const OVERHEAD_BYTES: usize = 88;
 const IS_PADDED: u32 = 1 << 31;
 
@@ -14,7 +14,7 @@ pub struct Entry {
     pub time: i64,
     offset: i64,
     partition: i32,
-    /// The number of partners, and [`IS_PADDED`]. It changes while the row is borrowed.
+    /// The number of partners, and the [`IS_PADDED`] bit. A `Cell`, as it changes while borrowed.
     partners: Cell<u32>,
     row: Row,
 }
@@ -28,8 +28,8 @@ enum Row {
 const _: () = assert!(size_of::<Entry>() <= 64);
 
 impl Entry {
-    /// Call [`Entry::set_row`] once the entry is in its place. Moving columns that were just copied
-    /// would stall the processor.
+    /// Creates an entry without columns. Call [`Entry::set_row`] after inserting it: moving columns
+    /// that were just copied would stall the CPU.
     #[inline(always)]
     pub fn new(position: Position, partners: u32) -> Entry {
         Entry {

@@ -1,8 +1,8 @@
 //! Joins of two streams: by an interval, by windows, or without a bound on time.
 //!
 //! Each side keeps its rows by key. An insert is paired with the rows of the other side, and a
-//! retraction takes the same pairs back. An outer join pads a row that has no partner with NULLs:
-//! once no partner is due any more, or after each batch if there is no bound.
+//! retraction retracts the same pairs. An outer join pads a row that has no partner with NULLs:
+//! once no partner is expected any more, or after each batch if there is no bound.
 //!
 //! With a floor, a key has a cell for each *slice* of time, so that its old rows stay on disk. The
 //! number of the slice follows the key. A left row lies in the slice of its time, and a right row
@@ -26,12 +26,12 @@ use super::rows::prefetch;
 use crate::state::store::{AnyStore, Store};
 use partners::Partners;
 
-/// The rows of fewer keys stay in the processor's cache anyway.
+/// The fewest keys for which to prefetch. The rows of fewer keys stay in the CPU cache anyway.
 const PREFETCHED_MIN: Knob<usize> = Knob {
     production: 512,
     test: 2,
 };
-/// A slice is as long as so many intervals, so that few right rows are stored twice.
+/// The length of a slice in join intervals. Long slices mean that few right rows are stored twice.
 const SLICE_INTERVALS: Knob<i64> = Knob {
     production: 16,
     test: 1,
@@ -47,21 +47,21 @@ pub(super) struct JoinExecutor {
     partners: Store<Partners>,
     /// Set if the keys of both sides can be read without evaluating them.
     plain_keys: Option<[KeyColumns; 2]>,
-    /// Memory for keys.
+    /// Reusable buffers for keys.
     key: Vec<u8>,
     keys: Vec<u8>,
     progress: Progress,
     slice_ms: Option<i64>,
-    /// The slices that are done with the current row.
+    /// The number of slices already processed for the current, unfinished row.
     slices_done: i64,
-    /// Memory for keys with their slices.
+    /// A reusable buffer for keys with their slice numbers.
     sliced_keys: Vec<u8>,
 }
 
 /// How far the pairs of a row have been emitted.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The rows of the other side that have been tried.
+    /// The number of rows of the other side that have been tried.
     pub tried: usize,
     pub pairs: u64,
 }
@@ -71,7 +71,8 @@ impl JoinExecutor {
         let [left, right] = [0, 1].map(|side| KeyColumns::of(&join.keys[side], &node.slots[side]));
         let slice_ms = match join.bound {
             JoinBound::Window => Some(1),
-            // Each row is padded once, so it must be in one cell.
+            // A full join has no slices: each row must be in one cell, so that it is padded only
+            // once.
             _ if join.is_outer(0) && join.is_outer(1) => None,
             bound => (bound.length_ms()).map(|ms| {
                 SLICE_MS_MIN
@@ -92,7 +93,8 @@ impl JoinExecutor {
         }
     }
 
-    /// Pads the rows whose results precede those of this one. Returns false if the step is full.
+    /// Emits the unmatched rows that are due before this row's time. Returns false if the step is
+    /// full.
     #[inline]
     fn pad_before(&mut self, head: Head, context: &mut Context<'_>) -> bool {
         let before = head.time().saturating_sub(1).min(context.clock.over_at);
@@ -105,7 +107,7 @@ impl JoinExecutor {
         true
     }
 
-    /// Takes a row that is not late.
+    /// Applies an insert or a retraction that is not late.
     #[inline]
     fn change(
         &mut self,
@@ -146,7 +148,8 @@ impl JoinExecutor {
         Some((from.div_euclid(slice_ms), to.div_euclid(slice_ms)))
     }
 
-    /// Reads into the processor's cache the cells of the first rows, whose keys these are.
+    /// Prefetches the cells of the inbox's first rows into the CPU cache. `keys` are those rows'
+    /// keys.
     fn prefetch_cells(&mut self, keys: &[&[u8]], inbox: &Changes) {
         let (mut bytes, mut ranges) = (std::mem::take(&mut self.sliced_keys), Vec::new());
         bytes.clear();
@@ -185,10 +188,10 @@ impl JoinExecutor {
         })
     }
 
-    /// Pads the rows with the first deadline. Returns false if that is after `time`.
+    /// Pads the unmatched rows with the earliest deadline. Returns false if that is after `time`.
     ///
-    /// A job that reads the results takes its watermark from them, so they must come in the order
-    /// of their deadlines. The legacy planner pads all that are due of one key.
+    /// They must be emitted in deadline order, because a job that reads the results takes its
+    /// watermark from them. The legacy planner pads all due rows of one key at once.
     fn pad_first(&mut self, time: i64, context: &mut Context<'_>) -> bool {
         let Some(first) = self.partners.deadline().filter(|first| *first <= time) else {
             return false;
@@ -254,7 +257,7 @@ impl Executor for JoinExecutor {
         outcome
     }
 
-    /// Decodes no values of rows that have a plain key, and overlaps the cache misses of all.
+    /// Processes rows with plain keys without decoding their values, and prefetches their cells.
     fn take_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) -> bool {
         let Some(plain_keys) = &self.plain_keys else {
             return false;

@@ -14,15 +14,15 @@ use crate::operators::context::Context;
 use crate::operators::rows::changes::Head;
 use crate::state::store::{Cell, Functions, Lifetime, Timers};
 
-/// Searches try so many of the last rows before they bisect.
+/// The number of rows at the end that a search checks before it bisects.
 const NEAR_END: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Partners {
-    /// In the order of their positions.
+    /// The rows of each side, sorted by position.
     sides: [VecDeque<Entry>; 2],
-    /// No row of the side is later. Most new rows thus need not read the others, which are rarely
-    /// in the processor's cache.
+    /// An upper bound on each side's row times. It lets most new rows skip reading the stored rows,
+    /// which are rarely in the CPU cache.
     last_times: [i64; 2],
     /// The deadline is that of the first row to pad, or earlier.
     timers: Timers,
@@ -30,7 +30,7 @@ pub(super) struct Partners {
 }
 
 impl Partners {
-    /// Reads into the processor's cache where a row like this one finds its partners.
+    /// Prefetches the other side's last rows into the CPU cache, if they may match this row.
     #[inline]
     pub fn prefetch(&self, join: &Join, head: Head) {
         let other = 1 - head.side;
@@ -60,7 +60,8 @@ impl Partners {
         &entries[at]
     }
 
-    /// An error says why a pair with the row could not be evaluated. That pair is left out.
+    /// Applies an insert or a retraction. Returns an error if a pair with the row could not be
+    /// evaluated; that pair is skipped.
     pub fn change(
         &mut self,
         join: &Join,
@@ -94,7 +95,7 @@ impl Partners {
             .rev()
             .take_while(|it| it.position() == position);
         let found = same.position(|entry| entry.row() == row);
-        // The row is gone if it was late, or has expired.
+        // Ignore the retraction if the row is not stored, because it was late or has expired.
         let Some(entry) = found.and_then(|back| self.sides[side].remove(at - 1 - back)) else {
             return Ok(());
         };
@@ -106,7 +107,7 @@ impl Partners {
         self.pair(join, head, row, progress, context)
     }
 
-    /// Emits the pairs of a row, or takes them back, until the step is full.
+    /// Emits or retracts the pairs of a row, until the step is full.
     fn pair(
         &mut self,
         join: &Join,

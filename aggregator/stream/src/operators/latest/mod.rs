@@ -16,7 +16,7 @@ use crate::state::store::{AnyStore, Cell, Functions, Store, Timers};
 #[derive(Debug)]
 pub(super) struct Latest {
     rows: Store<LastRow>,
-    /// True if no revision comes once the watermark has passed a row's time.
+    /// True if a row can expire once the watermark has passed its time, as no revision can follow.
     ends_with_window: bool,
     /// See [`streamgauge_physical_plan::tree::Tree::windows_below`].
     is_over_panes: bool,
@@ -37,7 +37,7 @@ impl Latest {
         }
     }
 
-    /// The key and the columns of an input row.
+    /// Splits an input row into its key and its columns.
     pub fn split(upsert: &[u8]) -> Result<(&[u8], &[u8]), CodecError> {
         let mut reader = Reader::new("upsert", upsert);
         Ok((reader.bytes()?, reader.exact(reader.remaining())?))
@@ -69,7 +69,7 @@ impl Latest {
         Some(&self.rows.get(key)?.row.as_ref()?.1)
     }
 
-    /// Sets or deletes a row without emitting a change. Returns the old one, or else no bytes.
+    /// Sets or deletes a row without emitting a change. Returns the old row, or an empty vector.
     pub fn replace(&mut self, key: &[u8], position: Position, row: Option<&[u8]>) -> Vec<u8> {
         self.rows.update(key, |last| {
             last.expires = self.ends_with_window;
@@ -80,8 +80,9 @@ impl Latest {
 }
 
 impl Context<'_> {
-    /// Call this for an upsert whose key has no row. A session is taken back once a longer one
-    /// ends, which can be after its expiry here.
+    /// Reports a retraction as dropped if its row has expired. Call this for an upsert whose key
+    /// has no row. A session is retracted once a longer one ends, which can be after it has expired
+    /// here.
     pub(super) fn note_unknown_row(&mut self, head: Head) {
         if head.is_retraction() && head.position.offset < 0 && head.time() <= self.clock.closed_at {
             self.reporter.dropped(head.time(), 1);

@@ -47,7 +47,8 @@ impl LatestResults {
         let old = match head.is_retraction() {
             _ if is_first => None,
             false => self.blocks.remove(end, &name),
-            // A tombstone has the window's last millisecond, and its row may have had `window_end`.
+            // Try the next millisecond's block too: a tombstone's time is the window's last
+            // millisecond, but its row's may have been `window_end`.
             true => (self.blocks.remove(end, &name)).or_else(|| {
                 self.blocks
                     .remove(end_of_block(head.time().saturating_add(1)), &name)

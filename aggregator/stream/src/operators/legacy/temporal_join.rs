@@ -1,5 +1,5 @@
-//! The temporal joins of the legacy planner, which `operators/lookup` has replaced: each left
-//! row meets the versions of the right rows that were valid at its time.
+//! The temporal joins of the legacy planner, which `operators/lookup` has replaced: each left row
+//! is joined with the versions of the right rows that were valid at its time.
 //!
 //! A version is kept until the watermark has passed the next one. A left row that is older than all
 //! versions of a right row takes the oldest, if earlier ones were dropped here or the table has no
@@ -23,7 +23,7 @@ use crate::state::store::{Cell, Functions, Store, Timers};
 #[derive(Debug)]
 pub(in crate::operators) struct TemporalExecutor {
     join: Arc<Join>,
-    /// The left rows wait until the right side has given all its changes.
+    /// The right rows' versions, and the left rows that wait until all right changes are applied.
     state: Spooled<Store<Versions>>,
     key: Vec<u8>,
     progress: Progress,
@@ -33,7 +33,7 @@ pub(in crate::operators) struct TemporalExecutor {
 #[derive(Debug, Default)]
 struct Versions {
     versions: Vec<Version>,
-    /// Sorted. Each row that has a version to drop has one.
+    /// Sorted expiry times, one for each row that has a version to drop.
     expiries: Vec<i64>,
     bytes: usize,
 }
@@ -45,7 +45,7 @@ struct Version {
     time: i64,
     /// `None` if the row was deleted.
     row: Option<Box<[u8]>>,
-    /// True if the version is valid before its time, for lack of earlier ones.
+    /// True if the version also applies before its own time, because earlier versions are missing.
     stands_in: bool,
 }
 
@@ -153,8 +153,9 @@ impl Executor for TemporalExecutor {
 
 impl Versions {
     fn add(&mut self, version: Version) {
-        // A revision begins with a retraction of the same time. A deletion has no time field, and
-        // its timestamp may be later than the time of what follows it.
+        // Replace versions of the same time, because a revision begins with a retraction of that
+        // time. Also replace later deletions: a deletion has no time field, and its timestamp may
+        // be later than the time of what follows it.
         let versions = &mut self.versions;
         let first = versions.partition_point(|it| it.id < version.id);
         let at = versions.partition_point(|it| (&it.id, it.time) < (&version.id, version.time));
@@ -217,7 +218,7 @@ impl Versions {
     }
 }
 
-/// From when on the first of a row's versions can be dropped.
+/// The time from which the first of a row's versions can be dropped.
 fn needless_from(versions: &[Version]) -> Option<i64> {
     match versions {
         [first, ..] if first.row.is_none() => Some(first.time),

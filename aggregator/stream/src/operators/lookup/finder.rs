@@ -1,4 +1,4 @@
-//! Finds the partners of a left row in the table, by its key or by the ranges that have its value.
+//! Finds the table rows that match a left row, by key or by the ranges that contain its value.
 
 use streamgauge_common::codec::Reader;
 use streamgauge_logical_plan::expression::{Containment, Interval, Point};
@@ -13,7 +13,7 @@ use crate::operators::rows::packed_rows::Row;
 use crate::state::store::Functions;
 use crate::state::table::Table;
 
-/// Also the operator for [`crate::operators::replay`].
+/// Looks up left rows in a table. It is also the operator for [`crate::operators::replay`].
 pub(super) struct Finder<'f> {
     pub join: &'f Join,
     pub table: &'f Table<Functions>,
@@ -22,8 +22,8 @@ pub(super) struct Finder<'f> {
 }
 
 impl Finder<'_> {
-    /// Appends the key under which the lookup of a row is remembered. Returns false if no row of
-    /// any table can be its partner.
+    /// Appends the key under which a row's lookup is recorded. Returns false if the row cannot
+    /// match anything, whatever the table holds.
     pub fn key(&self, row: &Loaded<'_>, key: &mut Vec<u8>) -> Result<bool, String> {
         let Some(range) = range_of(self.join) else {
             return self.join.keys[0].encode(&row.row, key);
@@ -86,8 +86,8 @@ pub(super) fn range_of(join: &Join) -> Option<&Containment> {
     join.lookup.as_ref()?.range.as_ref()
 }
 
-/// Passes on the [keys](Finder::key) of the lookups that can find a version. `found_by` is the
-/// version's value or range.
+/// Calls `visit` with the [keys](Finder::key) of the lookups that can find a version. `found_by` is
+/// the version's value or range.
 pub(super) fn keys_for(join: &Join, found_by: &[u8], mut visit: impl FnMut(&[u8])) {
     match range_of(join).and_then(|_| Interval::decode(found_by)) {
         Some(range) => range.buckets().for_each(|bucket| visit(&[bucket])),
@@ -131,7 +131,7 @@ pub(super) fn pair<'r>(
     if progress.pairs == 0 && join.kind.keeps_left() {
         pad(node, 0, head, left, context.out);
     }
-    // Most values are in no range of a list, so only keys count as missed.
+    // Count only key lookups: for range lookups, a miss is the normal case.
     let is_counted = has_key && range_of(join).is_none();
     if let Some(observed) = context.reporter.observed().filter(|_| is_counted) {
         observed.lookups += 1;

@@ -1,8 +1,9 @@
-//! Temporal joins: each left row meets the versions of the right rows that were valid at its time.
-//! `state/table` keeps the versions, and `physical-plan/tree/lookup.rs` says where they come from.
+//! Temporal joins: each left row is joined with the versions of the right rows that were valid at
+//! its time. `state/table` keeps the versions, and `physical-plan/tree/lookup.rs` defines their
+//! origin.
 //!
-//! A version that comes after its lookups has them [replayed](super::replay). If the job does not
-//! revise its rows, `stale.rs` marks their results instead.
+//! If a version arrives after lookups that it affects, they are [replayed](super::replay). If the
+//! job does not revise its rows, `stale.rs` marks their results instead.
 
 mod finder;
 pub(crate) mod spool;
@@ -39,7 +40,7 @@ use finder::{Finder, columns_of, keys_for, pair, range_of};
 #[derive(Debug)]
 pub(super) struct LookupExecutor {
     join: Arc<Join>,
-    /// If the right rows come from other nodes, the left rows wait for all their changes.
+    /// The table. If other nodes supply its rows, the left rows wait here for all their changes.
     state: Spooled<Table<Functions>>,
     /// Set if the left key can be read without evaluating it.
     left_key: Option<KeyColumns>,
@@ -51,14 +52,15 @@ pub(super) struct LookupExecutor {
     time_slot: Option<usize>,
     share: Option<Share>,
     progress: Progress,
-    /// A join by event time has one of these. The replay goes by the values that are looked up.
+    /// An event-time join has either `lookups` or `replay`. The replay is keyed by the looked-up
+    /// values.
     lookups: Option<Lookups>,
     replay: Option<Replay<Stateless>>,
-    /// Memory for keys.
+    /// A reusable buffer for keys.
     keys: Vec<u8>,
 }
 
-/// The versions that a task keeps, if each task of the lookup gets all rows of the view.
+/// Selects the versions that this task keeps, if each task of the lookup gets all rows of the view.
 #[derive(Debug)]
 pub(super) struct Share {
     stages: Arc<Stages>,
@@ -67,7 +69,7 @@ pub(super) struct Share {
     own: i32,
 }
 
-/// A row of which a rank would keep one for each key.
+/// An input row of a deduplicating rank, which would keep one row per key.
 struct Ranked {
     key: Vec<u8>,
     ordered: Ordered,
@@ -79,7 +81,7 @@ struct Version<'a> {
     key: &'a [u8],
     position: Position,
     content: Content<'a>,
-    /// The beginning of the stored row; see [`LookupExecutor::has_ties`].
+    /// The ranking values that prefix the stored row; see [`LookupExecutor::has_ties`].
     tie: &'a [u8],
     follows_gap: bool,
     may_lack_earlier: bool,
@@ -100,7 +102,8 @@ impl LookupExecutor {
         lookup: &Lookup,
         share: Option<Share>,
     ) -> LookupExecutor {
-        // A lookup may need the version before another of its millisecond.
+        // With exact times, keep versions for at least 1 ms: a lookup may need the earlier of two
+        // versions in the same millisecond.
         let kept_ms = lookup.kept_ms.max(node.has_exact_times().into());
         LookupExecutor {
             join: Arc::clone(join),
@@ -191,7 +194,7 @@ impl LookupExecutor {
                 self.state.table.superseded_by(at, &change)
         {
             let before = found_by.as_deref().filter(|it| Some(*it) != value);
-            // The key of a range's lookup is also that of its neighbours.
+            // Range lookups are marked inexactly, because neighbouring values share their key.
             let is_exact = range_of(join).is_none();
             for value in value.into_iter().chain(before) {
                 keys_for(join, value, |key| {
@@ -244,8 +247,8 @@ impl LookupExecutor {
         });
     }
 
-    /// Takes a row of which `rank` would keep one for each key. The version at a time is the row
-    /// that it prefers among those up to that time.
+    /// Stores a row as a version of its key, in place of `rank`, which would keep one row per key.
+    /// The version valid at a time is the best-ranked row up to that time.
     fn put_ranked(
         &mut self,
         position: Position,
@@ -289,7 +292,7 @@ impl LookupExecutor {
         Ok(())
     }
 
-    /// Looks up the first left rows of an inbox. Those with plain keys are found together.
+    /// Looks up the first left rows of an inbox. Rows with plain keys are looked up as a batch.
     fn look_up_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) {
         if self.replay.is_some() {
             return self.replay_run(inbox, context);
@@ -369,7 +372,8 @@ impl LookupExecutor {
     }
 }
 
-/// Has the lookups evaluated again that a new version of a key may change. `value` finds it.
+/// Schedules a replay of the lookups that a new version of `key` may change. `value` is the lookup
+/// value that finds the new version.
 fn invalidate(
     replay: &mut Replay<Stateless>,
     (join, table): (&Join, &Table<Functions>),
@@ -417,7 +421,8 @@ impl Ranked {
             ordered.go_by_time();
         }
         Ok(Ranked {
-            // One record without a value must not let versions stand in for earlier ones.
+            // A missing value is not a substitute time, or one such record would make versions
+            // apply before their own time.
             has_substitute_time: !is_time && ordered.first_value().is_some(),
             key,
             ordered,
@@ -433,7 +438,7 @@ fn exact(node: &Node, time: i64, nanos: impl FnOnce() -> u32) -> At {
     }
 }
 
-/// See [`LookupExecutor::has_ties`].
+/// Decodes the ranking values of a stored row; see [`LookupExecutor::has_ties`].
 fn tie_of(stored: &[u8]) -> Option<Ordered> {
     let tie = Reader::new("version", stored).bytes().ok()?;
     Ordered::decode(&mut Reader::new("tie", tie)).ok()
@@ -443,12 +448,12 @@ fn nanos_of(stored: &[u8]) -> u32 {
     tie_of(stored).map_or(0, |it| it.first_nanos())
 }
 
-/// The time of the version that a row of a view makes.
+/// The time of the table version that a view's row creates.
 pub(super) fn version_time(head: Head) -> i64 {
     head.retracted_at.unwrap_or(head.time())
 }
 
-/// True if a row of a lookup's view makes a version with a substitute time.
+/// True if a row of a lookup's view creates a version with a substitute time.
 pub(super) fn has_substitute_time(
     join: &Join,
     head: Head,
@@ -464,7 +469,7 @@ pub(super) fn has_substitute_time(
     }
 }
 
-/// Appends the columns that a view makes of a row. Returns false if it leaves the row out.
+/// Applies a view to a row, and appends the resulting columns. False if the row is filtered out.
 fn apply(
     view: &View,
     row: &[u8],
@@ -491,7 +496,7 @@ fn apply(
     Ok(true)
 }
 
-/// A row whose columns are in the slots from 0 on.
+/// Loads a row's columns into the slots from 0 to `width`, exclusive.
 fn loaded<'a>(width: usize, bytes: &'a [u8], context: &Context<'_>) -> Loaded<'a> {
     let mut row = Loaded::new(width, context.nulls_bad_values);
     row.load(&Vec::from_iter(0..width), bytes);
@@ -536,7 +541,8 @@ impl Executor for LookupExecutor {
             may_lack_earlier: false,
             has_substitute_time: join.has_substitute_times,
         };
-        // A rank gives the place of a retracted row to the next one, which may be older.
+        // A rank replaces a retracted row with the next one, which may be older. Store that row at
+        // the deletion's time too, or the deleted row would hide it.
         let is_timed_insert = join.bound == JoinBound::AsOfEventTime && !head.is_retraction();
         let vacated = is_timed_insert.then(|| self.state.table.deletion_of_later(key, head.time()));
         if let Some(time) = vacated.flatten() {
@@ -568,7 +574,7 @@ impl Executor for LookupExecutor {
             context.is_copy = upsert.is_copy();
             let mut reader = Reader::new("version", upsert.bytes);
             let (mut key, mut of_input) = (reader.bytes()?, Vec::new());
-            // The topics of a union may have equal keys.
+            // Prefix the key with its input, because the topics of a union may have equal keys.
             if !is_by_key {
                 of_input.push(split_source(event.position.partition).0 as u8);
                 put_bytes(&mut of_input, key);

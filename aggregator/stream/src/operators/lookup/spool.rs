@@ -18,7 +18,7 @@ use crate::state::store::{
     AnyStore, Backing, Cache, Cached, Cell, Functions, Store, Timers, put_time, read_time,
 };
 
-/// The first rows, up to this size, are not encoded.
+/// The size up to which the first waiting rows are kept in `front`, unencoded.
 const FRONT_BYTES: Knob<usize> = Knob {
     production: 256 << 10,
     test: 1,
@@ -28,7 +28,7 @@ const SEGMENT_BYTES: Knob<usize> = Knob {
     test: 32,
 };
 
-/// The numbers of the stores in runs.
+/// The numbers that identify the two stores in runs.
 const TABLE: u8 = 0;
 const SEGMENTS: u8 = 1;
 
@@ -39,7 +39,7 @@ pub(in crate::operators) struct Spooled<T> {
     pub waiting: Spool,
 }
 
-/// Rows in their order: `front`, the stored segments, then `back`.
+/// A FIFO queue of rows: first `front`, then the stored segments, then `back`.
 #[derive(Debug, Default)]
 pub struct Spool {
     pub front: Changes,
@@ -93,7 +93,7 @@ impl Spool {
         !self.front.is_empty()
     }
 
-    /// The memory beside the stored segments.
+    /// The memory used outside the stored segments.
     pub fn held_bytes(&self) -> usize {
         self.front.bytes() + self.back.0.len()
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::operators::operator::Reporter;
 use crate::operators::recent_times::{Latest, RecentTimes, mark};
 
-/// The event times up to which values have been looked up.
+/// The latest event time at which each value has been looked up.
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
     by_value: RecentTimes,
@@ -30,8 +30,8 @@ impl Lookups {
         self.latest >= Some(time)
     }
 
-    /// Marks the lookups of a key in the times of a new version. With `is_exact`, each of them
-    /// would have found that version.
+    /// Marks the results of a key's lookups within `times`, a new version's validity, as
+    /// incomplete. With `is_exact`, each of those lookups would have found that version.
     pub fn mark(
         &self,
         key: &[u8],

@@ -1,5 +1,5 @@
-//! OVER in a query that ends. The rows wait for the end of the input. Each partition is then
-//! sorted, and its rows are emitted one at a time, since their results may be large.
+//! OVER in a bounded query. The rows are buffered until the end of the input. Each partition is
+//! then sorted, and its rows are emitted one at a time, since their results may be large.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(super) struct BoundedExecutor {
     buffer: Buffer,
     /// The partition that is being emitted.
     partition: Option<Partition>,
-    /// The memory that a row needs there.
+    /// The memory that one row needs while its partition is evaluated.
     row_bytes: usize,
     doubts: Doubts,
 }
@@ -39,13 +39,13 @@ pub(super) struct BoundedExecutor {
 pub struct Partition {
     sorted: Sorted,
     current: Current,
-    /// One for each call.
+    /// The state of each window function call.
     calls: Vec<CallState>,
 }
 
 #[derive(Debug, Default)]
 struct CallState {
-    /// For a call that skips NULL: the other rows.
+    /// For a call that skips NULLs: the indexes of the rows whose value is not NULL.
     with_value: Option<Vec<usize>>,
     aggregate: Option<Aggregate>,
     /// The rows in `aggregate`, and its result.
@@ -70,7 +70,8 @@ impl BoundedExecutor {
         }
     }
 
-    /// Evaluates the keys and the arguments only now, since a row may have been retracted.
+    /// Decodes and sorts a partition's buffered rows. Keys and arguments are evaluated only here,
+    /// since a row may have been retracted while it was buffered.
     fn sort(&self, buffered: &[u8], context: &mut Context<'_>) -> Sorted {
         let (node, mut rows) = (
             context.node,
@@ -177,7 +178,8 @@ impl Executor for BoundedExecutor {
 
 impl Partition {
     pub fn new(over: &Over, mut sorted: Sorted) -> Partition {
-        // Aggregates take their values in the order of positions, and counters need times too.
+        // Renumber the positions in sort order, which is the order in which aggregates then see the
+        // values. Counters also need the rows' times.
         for (number, row) in (0..).zip(&mut sorted.rows) {
             for (call, arguments) in over.calls.iter().zip(&mut row.arguments) {
                 let event_time = match call {
@@ -214,7 +216,7 @@ impl Partition {
         }
     }
 
-    /// The number of the next row.
+    /// The index of the next row to evaluate.
     pub fn position(&self) -> usize {
         self.current.row
     }
@@ -293,7 +295,7 @@ impl CallState {
                 false => Aggregate::Sliding(Sliding::new(function)),
             });
         for (part, (old, new)) in self.parts.iter().zip(&parts).enumerate() {
-            // The end of a month can move a bound back.
+            // A bound can move backwards: an offset in months is clamped at the end of a month.
             let is_forward = new.start >= old.start && new.end >= old.end;
             let (left, entered) = match is_forward {
                 true => (
@@ -319,7 +321,8 @@ impl CallState {
         })
     }
 
-    /// The row that lies so many before another one, among all `count` or those with a value.
+    /// The row `offset` rows before `row` (after it, if negative) in a partition of `count` rows.
+    /// Rows with NULL are not counted if the call skips them.
     fn lagged(&self, row: usize, offset: i64, count: usize) -> Option<usize> {
         let distance = usize::try_from(offset.unsigned_abs()).ok()?;
         let found = match offset {
@@ -340,7 +343,8 @@ impl CallState {
         found.map(|it| self.row_of(it))
     }
 
-    /// Numbers those of these rows that count. See [`CallState::row_of`].
+    /// Converts a range of rows to indexes among the rows that the call does not skip.
+    /// [`CallState::row_of`] is the inverse.
     fn counted(&self, rows: Range<usize>) -> Range<usize> {
         let Some(with_value) = &self.with_value else {
             return rows;
@@ -362,7 +366,7 @@ pub(super) fn working_bytes(over: &Over) -> usize {
         } if function.grows() || !only_grows(*frame) => size_of::<Arguments>() + SLIDING_ROW_BYTES,
         _ => size_of::<Arguments>(),
     });
-    // The sort needs as much again, and the positions.
+    // Sorting needs a second copy of each row, and arrays of indexes.
     2 * size_of::<Row>() + 3 * size_of::<usize>() + of_calls.sum::<usize>()
 }
 
@@ -397,7 +401,7 @@ fn distribution(function: Distribution, sorted: &Sorted, current: Current) -> Va
     }
 }
 
-/// The value at a time on the line through two points.
+/// Interpolates linearly between two points to get the value at `time_ms`.
 fn on_line(
     (from_ms, from): (i64, &Value<'_>),
     (to_ms, to): (i64, &Value<'_>),

@@ -1,4 +1,4 @@
-//! The sorted rows of a partition, and the positions among them that a frame has.
+//! The sorted rows of a partition, and the ranges of them that make up a frame.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -14,28 +14,28 @@ use streamgauge_logical_plan::logical::{Exclusion, Frame, FrameUnit, Offset};
 use super::Arguments;
 use crate::operators::rows::order::Ordered;
 
-/// A frame: the rows before the excluded ones, the current row among those, and the rows after.
+/// A frame as three row ranges: before the excluded rows, the current row if it is kept, and after.
 pub type Parts = [Range<usize>; 3];
 
 #[derive(Debug)]
 pub struct Row {
     pub ordered: Ordered,
     pub position: Position,
-    /// One for each call.
+    /// The arguments of each window function call.
     pub arguments: Vec<Arguments>,
 }
 
 #[derive(Debug)]
 pub struct Sorted {
     pub rows: Vec<Row>,
-    /// The first row of each group of peers, and then the number of rows.
+    /// The index of the first row of each peer group, followed by the number of rows.
     group_starts: Vec<usize>,
     /// The rows whose first key is not NULL.
     with_key: Range<usize>,
     is_descending: bool,
 }
 
-/// A row, and the number of its group of peers.
+/// The indexes of a row and of its peer group.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Current {
     pub row: usize,
@@ -43,7 +43,7 @@ pub struct Current {
 }
 
 impl Sorted {
-    /// `is_descending` is about the first key.
+    /// Sorts the rows. `is_descending` is the direction of the first sort key.
     pub fn new(mut rows: Vec<Row>, is_descending: bool) -> Sorted {
         let order = |one: &Row, other: &Row| one.ordered.cmp_by_offsets(&other.ordered);
         if !rows.is_sorted_by(|one, next| order(one, next).is_le()) {
@@ -92,7 +92,7 @@ impl Sorted {
         parts.map(|(start, end)| start..end.max(start))
     }
 
-    /// The first row of a frame, or the one after its last.
+    /// The index of a frame's first row or, with `is_end`, the index after its last row.
     fn edge(&self, unit: FrameUnit, offset: Offset, is_end: bool, current: Current) -> usize {
         let moved = |from: usize, count: i64, most: usize| {
             let to = (from as i64 + i64::from(is_end)).saturating_add(count);
@@ -109,7 +109,7 @@ impl Sorted {
             }
             (FrameUnit::Rows, ..) => moved(current.row, 0, self.rows.len()),
             (_, Offset::Count(count), _) => of_groups(count),
-            // No offset leads away from NULL.
+            // For a NULL key, any offset gives the row's own peer group.
             (_, Offset::CurrentRow, _) | (_, _, None) => of_groups(0),
             (_, offset, Some(value)) => {
                 let offset = match self.is_descending {
@@ -131,7 +131,7 @@ impl Sorted {
     }
 }
 
-/// Adds an offset to a number or a timestamp. A time beyond all dates becomes the first or last.
+/// Adds an offset to a number or a timestamp. A time outside the date range saturates.
 fn shifted(value: &Value<'_>, offset: Offset) -> Value<'static> {
     match (value, offset) {
         (Value::Timestamp(time), Offset::Milliseconds(ms)) => {

@@ -1,6 +1,6 @@
 //! LEAD on a stream. A row waits for its successors, or for the end of its partition's TTL.
 //!
-//! It then takes the time of that event, so that the emitted rows are never behind the watermark.
+//! The row is then emitted with the time of that event, so that it is never behind the watermark.
 //!
 //! ```text
 //! partition   latest signed | expiry | rows: count, each: position | columns bytes |
@@ -48,7 +48,7 @@ pub struct Partition {
 struct Waiting {
     position: Position,
     columns: Box<[u8]>,
-    /// One for each call.
+    /// The arguments of each window function call.
     arguments: Vec<Arguments>,
 }
 
@@ -98,7 +98,7 @@ impl Executor for LeadExecutor {
     }
 }
 
-/// The operator for [`crate::operators::replay`].
+/// LEAD as an operator for [`crate::operators::replay`].
 #[derive(Debug)]
 pub(super) struct Successors(pub Arc<Over>);
 
@@ -138,7 +138,7 @@ impl KeyedSequence for Successors {
 impl Partition {
     fn add(&mut self, over: &Over, row: Waiting, context: &mut Context<'_>) {
         let time = row.position.event_time;
-        // The watermark may not have come between the two rows.
+        // Check the expiry here too: the watermark may not have advanced between the two rows.
         if self.expiry.is_some_and(|expiry| time > expiry) {
             self.end(over, context.out);
         }

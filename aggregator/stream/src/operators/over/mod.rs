@@ -1,8 +1,8 @@
-//! OVER: adds to each row what other rows of its partition amount to.
+//! OVER: adds to each row the results of window functions over the rows of its partition.
 //!
-//! For the rows of a stream that come in order, `stream.rs` has the functions of earlier rows, and
-//! `lead.rs` has LEAD. `revising.rs` takes them in any order. A query that ends has all functions
-//! and frames, in `bounded.rs`.
+//! For a stream whose rows arrive in order, `stream.rs` has the functions of earlier rows, and
+//! `lead.rs` has LEAD. `revising.rs` accepts rows in any order. `bounded.rs` has all functions and
+//! frames, for bounded queries.
 
 mod bounded;
 mod frames;
@@ -41,17 +41,17 @@ pub(super) fn executor(over: &Arc<Over>, is_revised: bool) -> Box<dyn Executor> 
 #[derive(Debug)]
 struct Arguments {
     value: Value<'static>,
-    /// For LAG and LEAD, this is the default.
+    /// The second argument. For LAG and LEAD, it is the default value.
     by: Value<'static>,
     position: Position,
-    /// See [`streamgauge_physical_plan::tree::Node::nanos`]. Only the frames of a stream go by it.
+    /// See [`streamgauge_physical_plan::tree::Node::nanos`]. Only frames on a stream use it.
     nanos: u32,
 }
 
-/// The results that have not been reported to the job's warnings yet.
+/// Counts of questionable results that have not yet been reported as job warnings.
 #[derive(Clone, Copy, Debug, Default)]
 struct Doubts {
-    /// Those that are NULL because their frames have too many values.
+    /// The number of results that are NULL because their frames have too many values.
     overflows: u64,
     /// The number of results whose counter seems to be several series.
     mixed_series: u64,
@@ -120,7 +120,8 @@ impl Arguments {
         Operands {
             value: &self.value,
             by: &self.by,
-            // Accumulators order the rows of a millisecond by partition; no real one is so high.
+            // Encode the nanoseconds as a partition number above any real one, because accumulators
+            // order the rows of a millisecond by partition.
             position: match self.nanos {
                 0 => self.position,
                 nanos => Position {
@@ -131,7 +132,7 @@ impl Arguments {
         }
     }
 
-    /// With the spare room of its collection.
+    /// The memory used, including the spare capacity of the containing collection.
     fn bytes(&self) -> usize {
         2 * size_of::<Arguments>() + self.value.payload_bytes() + self.by.payload_bytes()
     }

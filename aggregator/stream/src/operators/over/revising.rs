@@ -1,9 +1,9 @@
 //! OVER on a stream whose rows come in any order, or are retracted.
 //!
 //! Each partition keeps all its rows with the results that they were emitted with. After a change,
-//! it is evaluated again as in a query that ends, and the rows whose results differ are revised.
-//! Over windows, an operator with a [`Reach`] evaluates only the rows from the changed time on, and
-//! forgets those that no row above the floor depends on.
+//! it is evaluated again as in a bounded query, and the rows whose results differ are revised. Over
+//! windows, an operator with a [`Reach`] evaluates only the rows from the changed time on, and
+//! drops those that no row above the floor depends on.
 //!
 //! ```text
 //! partition   latest signed | expiry | deadline | rows: count, each: row |
@@ -63,19 +63,21 @@ struct Kept {
 /// The encoded results with which a row was emitted, if it was.
 type Shown = Option<Box<[u8]>>;
 
-/// A partition that has left the store while it is evaluated. That takes a row at a time, since
-/// the results may be large, and ends within the report.
+/// A partition that is taken out of the store to be evaluated again. It is evaluated one row at a
+/// time, since the results may be large, and is finished within the same report.
 #[derive(Debug)]
 struct Revision {
     key: Vec<u8>,
-    /// These are retracted first, since a new row may have the key of one of them.
+    /// Removed rows. They are retracted first, since a new row may have the same key as one of
+    /// them.
     removed: Vec<Kept>,
     /// The rows before `partition`, on which no changed result depends.
     earlier: Vec<Kept>,
     partition: Partition,
-    /// The first rows of `partition` keep their results. They may lack their own predecessors.
+    /// The number of leading rows of `partition` that keep their results. They may lack their own
+    /// predecessors.
     unchanged: usize,
-    /// One for each row of `partition`.
+    /// The previously emitted results of each row of `partition`.
     shown: Vec<Shown>,
     latest: i64,
     expiry: Option<i64>,
@@ -102,7 +104,8 @@ impl RevisingExecutor {
             self.revision = (self.partitions).fire(|key, it| Revision::new(over, key, take(it)));
             return true;
         }
-        // The rows of a closed window stay valid. Those that a TTL ends are deleted.
+        // On expiry, retract the rows only if a TTL has ended them. Those of a closed window stay
+        // valid.
         let is_continuous = self.firing == Firing::Continuous;
         let expire = |key: &[u8], rows: &mut Rows| {
             if let Some(reach) = over.reach {
@@ -265,7 +268,7 @@ impl Revision {
         true
     }
 
-    /// The key, and the partition as the store keeps it.
+    /// Ends the revision, and returns the key and the partition to put back into the store.
     fn finish(self, over: &Over) -> (Vec<u8>, Rows) {
         let mut rows = Rows {
             rows: Vec::with_capacity(self.earlier.len() + self.shown.len()),
@@ -281,15 +284,16 @@ impl Revision {
     }
 }
 
-/// The index of the first row that the results from this time on depend on, and that of the first
-/// row from this time on.
+/// Returns two indexes: the first row on which the results from `time` on depend, and the first row
+/// at or after `time`.
 fn rows_from(sorted: &[Kept], reach: Reach, time: i64) -> (usize, usize) {
     let first_from = |time: i64| sorted.partition_point(|it| it.time() < time);
     let (first, in_range) = (first_from(time), first_from(time.saturating_sub(reach.ms)));
     (in_range.min(first.saturating_sub(reach.rows)), first)
 }
 
-/// The order of a query that ends. Where that goes by arrival, this goes by the rows themselves.
+/// Orders rows as a bounded query does, but breaks ties by the rows' contents instead of by
+/// arrival.
 fn order(one: &Ordered, other: &Ordered) -> Ordering {
     one.cmp_by_offsets(other).then_with(|| one.cmp(other))
 }
@@ -323,7 +327,7 @@ impl Rows {
         self.timers.expiry = self.expiry(reach);
     }
 
-    /// The floor from which the first row is not needed.
+    /// The floor at which the first row is no longer needed.
     fn expiry(&self, reach: Reach) -> Option<i64> {
         let (first, successor) = (self.rows.first()?, self.rows.get(reach.rows)?);
         Some(first.time().saturating_add(reach.ms).max(successor.time()))

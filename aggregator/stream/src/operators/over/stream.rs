@@ -46,34 +46,35 @@ pub(super) struct StreamExecutor {
     nanos_of_peers: u32,
     /// The latest time of the rows that this task has emitted.
     emitted_to: i64,
-    /// How long a partition is needed after its latest row; `None` for ever.
+    /// How long a partition is kept after its latest row; `None` means for ever.
     kept_ms: Option<i64>,
     key: Vec<u8>,
-    /// Memory for the arguments of a row.
+    /// A reusable buffer for the arguments of a row.
     arguments: Vec<Arguments>,
     doubts: Doubts,
 }
 
 #[derive(Debug, Default)]
 pub struct Partition {
-    /// One for each call.
+    /// The state of each window function call.
     calls: Vec<CallState>,
     latest: i64,
     expiry: Option<i64>,
 }
 
-/// Each kind of call uses its own part of this.
+/// The state of one window function call. Each kind of call uses only some of the fields.
 #[derive(Debug, Default)]
 struct CallState {
-    /// Of a frame without a start.
+    /// The aggregate of a frame with an unbounded start.
     running: Option<Running>,
-    /// Of a frame with a start. The legacy planner has only `retractable`, whose ties and estimates
-    /// a replay must repeat.
+    /// The aggregate of a frame with a bounded start. The legacy planner uses only `retractable`,
+    /// whose ties and estimates a replay must reproduce.
     sliding: Option<Box<Sliding>>,
     retractable: Retractable,
-    /// The rows that have yet to leave the frame or to enter it, or that LAG can still ask for.
+    /// The rows that have yet to leave the frame or to enter it, or that LAG may still return.
     rows: VecDeque<Arguments>,
-    /// For a rank, the rows so far. For an aggregate, the last `rows` not yet in its frame.
+    /// For a rank, the row count so far. For an aggregate, how many of the last `rows` are not yet
+    /// in the frame.
     count: i64,
     rank: i64,
     /// The nanoseconds of the latest row.
@@ -111,7 +112,7 @@ impl StreamExecutor {
         self.peers.discard(count);
     }
 
-    /// True if a RANGE frame that was emitted lacks a further row of its own time.
+    /// True if a RANGE frame for `time` may already have been emitted, and so lacks a new peer row.
     fn has_emitted_peer(&self, time: i64) -> bool {
         let is_range = |call: &OverCall| matches!(call, OverCall::Aggregate { frame, .. } if frame.unit == FrameUnit::Range);
         let is_own = |(_, parts)| {
@@ -192,7 +193,7 @@ impl Executor for StreamExecutor {
     }
 }
 
-/// The operator for [`crate::operators::replay`].
+/// OVER as an operator for [`crate::operators::replay`].
 #[derive(Debug)]
 pub(super) struct Frames(pub Arc<Over>);
 
@@ -241,8 +242,8 @@ impl KeyedSequence for Frames {
     }
 }
 
-/// Appends the columns of a row and its results. `parts` has them length-prefixed, but for the
-/// results of RANGE frames, which its peers have completed since.
+/// Appends a row's columns and results. `parts` holds them length-prefixed, except for the results
+/// of RANGE frames, which are read from `states` so that they include later peers.
 fn put_results(
     over: &Over,
     states: &[CallState],
@@ -263,11 +264,11 @@ fn put_results(
 }
 
 impl Partition {
-    /// Prepares for a row. Says whether the latest row so far has its time, and whether it is
-    /// later.
+    /// Prepares for a row at `time`. Returns whether the latest row so far has the same time, and
+    /// whether it has a later one.
     #[inline]
     fn begin(&mut self, over: &Over, time: i64, context: &Context<'_>) -> (bool, bool) {
-        // The watermark may not have come between the two rows.
+        // Check the expiry here too: the watermark may not have advanced between the two rows.
         if self.calls.is_empty() || self.expiry.is_some_and(|expiry| time > expiry) {
             let new = |call| CallState::new(call, context.has_legacy_planner);
             (self.calls, self.latest) = (over.calls.iter().map(new).collect(), time);
@@ -278,7 +279,7 @@ impl Partition {
         (latest == time, latest > time)
     }
 
-    /// Takes the arguments of a row, and appends the results that no peer changes.
+    /// Adds a row's arguments, and appends those of its results that later peers cannot change.
     #[inline]
     fn add(
         &mut self,
@@ -311,7 +312,7 @@ impl CallState {
         state
     }
 
-    /// Takes a row. Appends its length-prefixed result, unless later rows may change that.
+    /// Adds a row, and appends its length-prefixed result unless later rows may change it.
     fn add(
         &mut self,
         call: &OverCall,
@@ -371,7 +372,7 @@ impl CallState {
         let (now, nanos) = (row.position.event_time, row.nanos);
         self.push(row);
         self.count += 1;
-        // The distance of a row from the current one, and the sign of what is below a millisecond.
+        // A row's distance from the current one, and how their sub-millisecond parts compare.
         let age = |rows: &VecDeque<Arguments>, at: usize| match frame.is_range {
             true => (
                 now.saturating_sub(rows[at].position.event_time),

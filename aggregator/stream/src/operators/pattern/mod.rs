@@ -1,9 +1,10 @@
-//! A pattern. Rows wait for the watermark, and reach it in the order of their times.
+//! Pattern matching. Rows wait for the watermark, and are then matched in event-time order.
 //!
-//! The stage takes the earliest time of all, and a row before the end of a partial match at the
-//! same time. So it decides that a row has not come only after all rows up to then have passed.
+//! The operator always handles the earliest time next, and a row before a partial match that times
+//! out at the same time. So it decides that a row is absent only after processing all rows up to
+//! then.
 //!
-//! Each item of a snapshot begins with a byte that says whose it is: [`ROWS`], [`SEARCHES`] or
+//! Each snapshot item begins with a byte that identifies its owner: [`ROWS`], [`SEARCHES`] or
 //! [`HEAD`].
 
 pub(crate) mod search;
@@ -32,10 +33,10 @@ use crate::state::store::{AnyStore, Backing, Cache, Cached, Cell, Functions, Sto
 
 const ROWS: u8 = 0;
 const SEARCHES: u8 = 1;
-/// Earlier releases wrote an item that they do not need.
+/// A snapshot item that earlier releases wrote, and that is not needed.
 const HEAD: u8 = 255;
 
-/// Rows leave the queue in runs of about this size.
+/// Rows leave the queue in batches of about this many bytes.
 const RUN_BYTES: Knob<usize> = Knob {
     production: 16 << 10,
     test: 200,
@@ -54,10 +55,10 @@ pub(super) struct MatchExecutor {
     matches: Matches,
     /// True while expiry is paused.
     is_expiring: bool,
-    /// The latest deadline that has ended a match of any key. It only serves a warning, and is not
-    /// saved.
+    /// The latest deadline that has ended a match of any key. It is used only for a warning, and is
+    /// not in snapshots.
     ended_to: Option<i64>,
-    /// Memory for a key.
+    /// A reusable buffer for a key.
     key: String,
 }
 
@@ -79,8 +80,8 @@ impl MatchExecutor {
         }
     }
 
-    /// Offers the released rows to the pattern, until there is a match to emit or a partial match
-    /// to end. Returns false if one must end before the first row.
+    /// Feeds the released rows to the pattern, until there is a match to emit or a partial match
+    /// times out. Returns false if one times out before the first row.
     fn offer_run(&mut self, context: &mut Context<'_>) -> bool {
         let (mut row, mut offered, mut taken) = (context.loaded(), 0, 0);
         for (head, bytes) in self.released.iter() {
@@ -95,7 +96,7 @@ impl MatchExecutor {
             let outcome = key.and_then(|()| {
                 (self.searches).add(&self.setting, key_bytes, event, &mut self.matches)
             });
-            // The pattern takes a row in portions if it has many partial matches.
+            // With many partial matches, the pattern may need several calls for one row.
             let is_taken = outcome.unwrap_or_else(|reason| {
                 let record = context.record(head, &row);
                 context.reporter.unreadable(reason, record);
@@ -117,7 +118,8 @@ impl MatchExecutor {
         offered > 0
     }
 
-    /// Drops the partial matches whose time is up. None of them is a match.
+    /// Drops the partial matches that have timed out; none yields a match. True if some remain to
+    /// drop.
     fn expire(&mut self, context: &mut Context<'_>) -> bool {
         let end = |key: &[u8], it: &mut Search| it.end_first(&self.setting, key, &mut self.matches);
         self.is_expiring = !self.searches.expire_some(context.clock.late_at, end);
@@ -134,7 +136,7 @@ impl MatchExecutor {
 }
 
 impl Executor for MatchExecutor {
-    /// The scan has found the row on time.
+    /// Queues the row without a lateness check, because the scan has found it on time.
     fn enqueue(&mut self, head: Head, row: &[u8]) -> bool {
         self.rows.push_plain(head.position, row);
         true
@@ -201,7 +203,7 @@ impl Executor for MatchExecutor {
     }
 }
 
-/// The pattern for [`super::replay`].
+/// Pattern matching as an operator for [`super::replay`].
 #[derive(Debug)]
 pub(super) struct Sequences {
     pattern: Arc<Pattern>,

@@ -13,17 +13,17 @@ use streamgauge_physical_plan::events::pattern::{Found, Matcher, Pattern};
 use crate::operators::operator::Reporter;
 use crate::state::store::{Cell, Store, Timers};
 
-/// The job's settings that the cells around a pattern need.
+/// The job settings that the state cells of a pattern and its neighbouring stages need.
 #[derive(Clone, Debug, Default)]
 pub struct Setting {
     pub pattern: Option<Arc<Pattern>>,
-    /// How long after their times the pattern gets its events.
+    /// The delay between an event's time and its delivery to the pattern.
     pub delay_ms: i64,
     /// See [`streamgauge_physical_plan::events::Flow::grace_ms`].
     pub grace_ms: i64,
 }
 
-/// A key's matcher, with what it takes long to ask of it.
+/// A key's matcher, with its timers and size cached because they are slow to compute.
 #[derive(Debug, Default)]
 pub(in crate::operators) struct Search {
     matcher: Matcher,
@@ -64,7 +64,7 @@ impl Matches {
     }
 }
 
-/// The record of a match; `None` if it is reported as unreadable.
+/// Builds the record of a match. On failure, reports it as unreadable and returns `None`.
 pub fn write(
     pattern: &Pattern,
     key: &[u8],
@@ -114,7 +114,7 @@ impl Search {
         self.matcher.number_from(time);
     }
 
-    /// Decides the oldest partial matches, whose time is up.
+    /// Times out the oldest partial matches, and adds any resulting matches to `matches`.
     pub fn end_first(&mut self, setting: &Setting, key: &[u8], matches: &mut Matches) {
         self.change(setting, key, matches, |matcher, pattern, found| {
             if let Some(end) = matcher.first_end(pattern) {
@@ -123,7 +123,7 @@ impl Search {
         });
     }
 
-    /// `None` if the job has no pattern.
+    /// Applies `change` to the matcher, and collects its matches. `None` if the job has no pattern.
     fn change<T>(
         &mut self,
         setting: &Setting,
@@ -140,7 +140,8 @@ impl Search {
 
     fn measure(&mut self, pattern: &Pattern, delay_ms: i64) {
         let end = self.matcher.first_end(pattern).map(|end| end + delay_ms);
-        // The clock must not end a partial match for nothing: its next event may still come.
+        // Set a deadline, which the clock can fire, only if a match is expected. Otherwise keep the
+        // partial match until it expires, because its next event may still arrive.
         self.timers = match self.matcher.expects_match(pattern) {
             true => Timers {
                 deadline: end,

@@ -1,4 +1,4 @@
-//! Tuples that wait for the watermark, so that they go on in the order of their times.
+//! Tuples that wait for the watermark, so that they are released in event-time order.
 
 use smallvec::SmallVec;
 use streamgauge_aggregates::accumulator::Position;

@@ -1,4 +1,4 @@
-//! Finds the rows of a window that enough others of their partition beat.
+//! Finds the rows of a window that cannot rank, because enough rows of their partition beat them.
 
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
@@ -18,20 +18,21 @@ const PRUNED_RATIO_MIN: Knob<usize> = Knob {
     test: 1,
 };
 
-/// The rows of one partition. Each is known by its position among those of the window.
+/// The candidate rows of one partition, each identified by its index among the window's rows.
 #[derive(Default)]
 struct Contest {
-    /// The first row always passes, because the rank emits its partitions in the order of these.
+    /// The index of the first row. It always passes, because the rank emits partitions in the order
+    /// of their first rows.
     first: usize,
     entered: usize,
-    /// The rows that were within the limit at the last cut, in order, and then later ones.
+    /// The `kept` rows that were within the limit at the last cut, sorted, followed by newer rows.
     rows: Vec<(Ordered, usize)>,
     kept: usize,
-    /// True if the kept rows leave no place behind them.
+    /// True if the kept rows fill all ranks up to the limit.
     is_full: bool,
 }
 
-/// Returns the fate of each row.
+/// Ranks the rows of a window within their partitions, and returns the `Fate` of each row.
 pub(super) fn hold(probe: &Probe, rows: &[&[u8]], position: Position) -> Vec<Fate> {
     let mut contests = IndexMap::<Vec<u8>, Contest, RandomState>::default();
     let (mut key, mut part, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -44,7 +45,7 @@ pub(super) fn hold(probe: &Probe, rows: &[&[u8]], position: Position) -> Vec<Fat
         };
         let last = known.as_deref().and_then(Contest::last);
         if let Some(last) = last {
-            // The first key needs no allocation, and mostly decides.
+            // Compare the first sort key alone first: it needs no allocation, and usually decides.
             let first = Ordered::of_keys(&probe.rank.order_by[..1], false, position, row).ok()?;
             if last.keys.first() < first.keys.first() {
                 return Some(());
@@ -87,7 +88,8 @@ pub(super) fn hold(probe: &Probe, rows: &[&[u8]], position: Position) -> Vec<Fat
     fates
 }
 
-/// True unless the new row of a group beats all that its old row did.
+/// True if a group's update may make room in the rank: unless its new row beats all that the old
+/// one did.
 pub(super) fn may_fall(probe: &Probe, old_and_new: [&[u8]; 2], position: Position) -> bool {
     let mut places = [None, None];
     let fates = probe.run(&old_and_new, position, |at, row| {
@@ -98,14 +100,14 @@ pub(super) fn may_fall(probe: &Probe, old_and_new: [&[u8]; 2], position: Positio
     });
     match (places, probe.rank.function) {
         ([Some(old), Some(new)], _) if old.1 != new.1 => true,
-        // A row that rises to a tie frees a dense rank.
+        // Any change counts, because even a row that rises to a tie frees a dense rank.
         ([Some(old), Some(new)], RankFunction::DenseRank) => old.0.keys != new.0.keys,
         ([Some(old), Some(new)], _) => probe.beats(&old.0, &new.0),
         _ => fates.first() != Some(&Fate::Filtered),
     }
 }
 
-/// Replaces `key`. `part` is memory.
+/// Overwrites `key` with the row's partition key. `part` is a scratch buffer.
 #[inline]
 fn partition_key(
     probe: &Probe,
@@ -122,7 +124,7 @@ fn partition_key(
     Some(())
 }
 
-/// `None` if the row is faulty.
+/// The row's sort key; `None` if evaluating the row fails.
 fn ordered(probe: &Probe, row: &Loaded<'_>, position: Position) -> Option<Ordered> {
     let mut ordered = Ordered::of_keys(&probe.rank.order_by, false, position, row).ok()?;
     if probe.breaks_ties() {
@@ -132,7 +134,8 @@ fn ordered(probe: &Probe, row: &Loaded<'_>, position: Position) -> Option<Ordere
 }
 
 impl Probe {
-    /// The rows of a window have the same position, so `ROW_NUMBER` orders ties by their bytes.
+    /// True for `ROW_NUMBER` over whole rows, which breaks ties by the rows' bytes because all rows
+    /// of a window have the same position.
     fn breaks_ties(&self) -> bool {
         self.is_whole && self.rank.function == RankFunction::RowNumber
     }
@@ -143,7 +146,7 @@ impl Probe {
 }
 
 impl Contest {
-    /// A row that this one beats cannot rank.
+    /// The last kept row, if all ranks are filled. Any row that it beats cannot rank.
     #[inline]
     fn last(&self) -> Option<&Ordered> {
         self.is_full.then(|| &self.rows[self.kept - 1].0)

@@ -1,5 +1,6 @@
-//! The node `Latest` between windows and a top-N. Of a window's first results, it passes on only
-//! those that can rank. The others, the *losers*, get no key, no cell and no place in the rank.
+//! Replaces the node `Latest` between windows and a top-N. Of a window's first results, it passes
+//! on only those that can rank. The others, the *losers*, get no key, no cell and no entry in the
+//! rank.
 //!
 //! Each loser is beaten by enough rows that were passed on, so the rank emits the same changes in
 //! the same order as with all rows. The losers of a final window are dropped. Those of any other
@@ -39,19 +40,20 @@ use probe::{Fate, Probe};
 
 /// The size of the three timestamps with which the row of a window begins.
 const WINDOW_BYTES: usize = 9 * WINDOW_COLUMNS.len();
-/// A block ends with the row that takes it to this size.
+/// The size at which a block is closed, after the row that reaches it.
 const BLOCK_BYTES: Knob<usize> = Knob {
     production: 16 << 10,
     test: 60,
 };
-/// Fewer rows of a window pass unexamined.
+/// The fewest rows that a window must have to be pruned.
 const EXAMINED_MIN: Knob<usize> = Knob {
     production: 16,
     test: 2,
 };
-/// A larger row passes, since a projection may make it too large, and so a dead letter.
+/// The size limit for a loser. A larger row always passes, since a projection may make it too
+/// large, and it must then become a dead letter.
 const LOSER_BYTES_MAX: usize = 16 << 10;
-/// The bound on each list of values that is computed to examine rows. Further rows pass.
+/// The size limit on each list of values computed for pruning. Rows beyond it pass unpruned.
 const COMPUTED_BYTES_MAX: usize = 4 * INBOX_BYTES;
 
 #[derive(Debug)]
@@ -66,7 +68,7 @@ pub(super) struct PruningExecutor {
     /// For each of the inbox's first rows: true if it passes. Empty between two reports.
     verdicts: VecDeque<bool>,
     keys: RowKeys,
-    /// Memory for the key of a group, and for a row with its key.
+    /// Reusable buffers for the key of a group, and for a row with its key.
     group_key: String,
     row: Vec<u8>,
 }
@@ -80,7 +82,8 @@ impl PruningExecutor {
             calcs.push(top);
             top = tree.nodes[top].parent?.node;
         }
-        // Exchanged rows are numbered, so a replay of an earlier release's log must send them all.
+        // Prune only if the rows are ranked in this task. Exchanged rows are numbered, so a replay
+        // of an earlier release's log must send them all.
         let is_ranked_here = job.stages.as_ref().is_none_or(|stages| {
             calcs.iter().all(|calc| stages.runs(*calc, partition))
                 && (stages.runs(top, partition) || stages.local(top) == Local::Rank)
@@ -105,7 +108,7 @@ impl PruningExecutor {
         })
     }
 
-    /// Gives verdicts to the first results of one window, with which the inbox begins.
+    /// Fills `verdicts` for the first results of the window at the front of the inbox.
     fn examine(&mut self, (head, first): (Head, &[u8]), inbox: &Changes, context: &Context<'_>) {
         let of_window = inbox.iter().take_while(|it| it.0 == head);
         let rows = Vec::from_iter(of_window.map(|(_, row)| row));
@@ -123,8 +126,9 @@ impl PruningExecutor {
         }
     }
 
-    /// `None` if all rows must pass. The keys decide most rows. The others are computed in full,
-    /// since their columns break ties, and a row that turns out to be unreadable beats none.
+    /// Returns each row's fate, or `None` if all rows must pass. The sort keys decide most rows.
+    /// The others are computed in full, since their columns break ties and an unreadable row beats
+    /// none.
     fn fates(&mut self, rows: &[&[u8]], position: Position) -> Option<Vec<Fate>> {
         let mut fates = contest::hold(&self.of_keys, rows, position);
         let mut finalists = Changes::default();
@@ -137,7 +141,7 @@ impl PruningExecutor {
         }
         let finalists = Vec::from_iter(finalists.iter().map(|(_, row)| row));
         let finals = contest::hold(&self.of_rows, &finalists, position);
-        // A filter that keeps no row must see them all, for its warning.
+        // Pass all rows if the filter keeps none, because it must see them all for its warning.
         let is_ranked = |it: &Fate| matches!(it, Fate::Contends | Fate::Unopposed);
         if finals.contains(&Fate::Faulty) || !fates.iter().any(is_ranked) {
             return None;
@@ -199,11 +203,11 @@ impl PruningExecutor {
             && (head.is_retraction() || self.latest.get(key).is_some_and(may_fall))
     }
 
-    /// Passes on the losers in a window's last block.
+    /// Emits the losers in a window's last block, and removes that block.
     fn release_block(&mut self, at: Position, context: &mut Context<'_>) {
         let count = self.blocks(at);
         self.set_blocks(at, count.saturating_sub(1));
-        // A failed read has poisoned the merger.
+        // The block is missing only after a failed disk read, which has poisoned the merger.
         let block = self.latest.replace(&block_key(at, count), at, None);
         let Some((times, losers)) = block.split_at_checked(WINDOW_BYTES) else {
             return;
@@ -246,7 +250,7 @@ impl Executor for PruningExecutor {
             } else {
                 let (key, row) = Latest::split(row).expect("the windows have written the key");
                 if self.needs_losers(head, key, row) {
-                    // The revision stays in the inbox until all blocks are gone.
+                    // Leave the revision in the inbox until all blocks have been released.
                     self.release_block(head.position, context);
                     break;
                 }

@@ -12,7 +12,7 @@ use streamgauge_physical_plan::tree::{Calc, Kind, Loaded, Output, Rank, Tree};
 
 use super::COMPUTED_BYTES_MAX;
 
-/// The outcome of a window's row on its way into the rank.
+/// The predicted outcome for a window's row on its way to the rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Filtered,
@@ -20,7 +20,7 @@ pub(super) enum Fate {
     Contends,
     /// The row is too large to be pruned, or its partition too small.
     Unopposed,
-    /// A value could not be computed. The row passes, so that its node reports that.
+    /// A value could not be computed. The row passes, so that its node reports the failure.
     Faulty,
 }
 
@@ -33,11 +33,12 @@ impl Fate {
 #[derive(Debug)]
 pub(super) struct Probe {
     pub rank: Arc<Rank>,
-    /// The parts of the rank's partition key that are computed.
+    /// The indexes of the parts of the rank's partition key that are computed.
     pub parts: Vec<usize>,
-    /// True if the rows arrive with all their columns.
+    /// True if the rows reach the rank with all their columns, and not only its keys.
     pub is_whole: bool,
-    /// From the windows up, each with the positions of the outputs that are computed.
+    /// The filters and projections from the windows up, each with the indexes of the outputs to
+    /// compute.
     steps: Vec<(Input, Arc<Calc>, Vec<usize>)>,
     of_rank: Input,
 }
@@ -45,14 +46,14 @@ pub(super) struct Probe {
 /// The columns that a node reads.
 #[derive(Debug)]
 struct Input {
-    /// The position of each in the incoming rows, with its slot. Sorted.
+    /// Sorted pairs of a column's index in the incoming rows and its slot.
     columns: Vec<(usize, usize)>,
     slots: usize,
 }
 
 impl Probe {
-    /// `calcs` are the nodes below `top`, from the windows up. `None` unless `top` is a top-N that
-    /// emits once for each report.
+    /// A probe that computes whole rows. `calcs` are the nodes below `top`, from the windows up.
+    /// `None` unless `top` is a top-N that emits once for each report.
     pub fn of_rows(tree: &Tree, calcs: &[usize], top: usize) -> Option<Probe> {
         let Kind::Rank(rank) = &tree.nodes[top].kind else {
             return None;
@@ -120,14 +121,14 @@ impl Probe {
         Some(probe)
     }
 
-    /// True if it needs this column of the windows' rows.
+    /// True if the probe reads this column of the windows' rows.
     pub fn reads(&self, column: usize) -> bool {
         let first = self.steps.first().map_or(&self.of_rank, |it| &it.0);
         first.columns.iter().any(|it| it.0 == column)
     }
 
-    /// Returns the fate of each row. `arrive` decides those that reach the rank, and gets their
-    /// positions in `rows`.
+    /// Returns the fate of each row. For a row that reaches the rank, `arrive` decides it, given
+    /// the row's index in `rows`.
     pub fn run(
         &self,
         rows: &[&[u8]],
@@ -163,7 +164,7 @@ impl Probe {
     }
 }
 
-/// The rows after a step, each with the position of its origin.
+/// The output rows of a step, each with the index of the window's row that it came from.
 #[derive(Default)]
 struct Computed {
     rows: Vec<(usize, std::ops::Range<usize>)>,
@@ -171,14 +172,14 @@ struct Computed {
 }
 
 impl Input {
-    /// The positions of the columns that these values read.
+    /// The indexes of the input columns that `outputs` read.
     fn columns_of<'o>(&self, outputs: impl IntoIterator<Item = &'o Output>) -> Vec<usize> {
         let read = slots_of(outputs);
         let columns = self.columns.iter().filter(|it| read.contains(&it.1));
         columns.map(|it| it.0).collect()
     }
 
-    /// Visits the rows of the step before, or the windows' `rows` if there is none.
+    /// Visits the previous step's rows in `computed`, or the windows' `rows` if that is `None`.
     fn for_each(
         &self,
         rows: &[&[u8]],

@@ -1,6 +1,7 @@
-//! The rows of one key and their results, in slices of time. Each slice begins with a checkpoint of
-//! the operator's state. The last one is *open*, and has the current state beside it. The others
-//! are *sealed*: only a late row reads them, and each is dropped whole below the floor.
+//! A log of the rows of one key and their results, in slices of time. Each slice begins with a
+//! checkpoint of the operator's state. The last one is *open*, and is stored with the current
+//! state. The others are *sealed*: only a late row reads them, and each is dropped whole below the
+//! floor.
 //!
 //! ```text
 //! key      open: key | 0        sealed: key | start i64 | 1
@@ -31,12 +32,12 @@ const SLICE_BYTES_MIN: Knob<usize> = Knob {
     production: 1 << 10,
     test: 48,
 };
-/// Each sealed slice of a key makes its next one larger by this, so that they remain few.
+/// The growth of the slice size with each sealed slice of a key, which keeps slices few.
 const SLICE_BYTES_STEP: Knob<usize> = Knob {
     production: 32,
     test: 1,
 };
-/// An expiry that is further from the floor is rounded no more than one at this distance.
+/// Expiries are rounded more coarsely the further they are from the floor, up to this distance.
 const ROUNDED_WITHIN_MS: i64 = 1 << 20;
 
 /// One slice of a key's log.
@@ -45,7 +46,7 @@ pub(crate) struct Log<S> {
     pub(super) slice: Slice,
     open: Option<Box<Open<S>>>,
     timers: Timers,
-    /// The floor at which nothing of the cell is left.
+    /// The floor at which the whole cell has expired.
     end: Option<i64>,
 }
 
@@ -61,7 +62,7 @@ pub(super) struct Slice {
 
 #[derive(Debug, Default)]
 struct Open<S> {
-    /// The time of the latest row or timer. Only a later row is in order.
+    /// The time of the latest processed row or timer. Only a later row counts as in order.
     done_to: i64,
     /// The start times of the key's slices, ending with this one; empty if it is the only one.
     starts: Vec<i64>,
@@ -143,7 +144,7 @@ impl Slice {
         }
     }
 
-    /// Takes all rows of `results`, and copies them to `out`.
+    /// Moves all rows from `results` into the slice, and also copies them to `out`, if given.
     pub fn add_results(&mut self, results: &mut Changes, mut out: Option<&mut Changes>) {
         let mut count = 0;
         for (Head { position, .. }, row) in results.iter() {
@@ -156,8 +157,9 @@ impl Slice {
         results.discard(count);
     }
 
-    /// True if a row of this time is to begin a new slice, since this one has so many times its due
-    /// size. That is at least the size of the state, which bounds the cost of checkpoints.
+    /// True if a row at `time` should start a new slice, because this one has `times` times its
+    /// target size. The target is at least the size of the state, which bounds the cost of
+    /// checkpoints.
     pub fn is_full(&self, times: usize, state: &impl Cell, slices: usize, time: i64) -> bool {
         let bytes = (self.rows.len() + self.results.len()) / times;
         bytes >= SLICE_BYTES_MIN.get() + slices * SLICE_BYTES_STEP.get()
@@ -167,7 +169,7 @@ impl Slice {
 }
 
 impl<S: Cell> Log<S> {
-    /// `end` is the start of the next slice.
+    /// Creates the cell of a sealed slice. `end` is the start of the next slice.
     pub(super) fn sealed(slice: Slice, end: i64) -> Log<S> {
         let expiry = Some(end.saturating_sub(1));
         Log {
@@ -181,7 +183,7 @@ impl<S: Cell> Log<S> {
         }
     }
 
-    /// Reads into the processor's cache the places to which the next row is written.
+    /// Prefetches into the CPU cache the memory to which the next row is written.
     #[inline]
     pub(super) fn fetch_open(&self) {
         let Slice { rows, results, .. } = &self.slice;
@@ -189,7 +191,7 @@ impl<S: Cell> Log<S> {
         black_box(self.open.as_ref().map(|it| (it.done_to, it.starts.len())));
     }
 
-    /// The same for the operator's state.
+    /// Prefetches the operator's state into the CPU cache.
     #[inline]
     pub(super) fn fetch_state(&self) {
         self.open.iter().for_each(|it| it.state.fetch_heap());
@@ -199,7 +201,7 @@ impl<S: Cell> Log<S> {
         Some(self.open.as_ref()?.done_to)
     }
 
-    /// The start of the slice that has this time, and that of the next slice.
+    /// The starts of the slice that contains `time` and of the next slice.
     pub(super) fn slice_around(&self, time: i64) -> (i64, Option<i64>) {
         let starts = self.open.as_ref().map_or(&[][..], |it| &it.starts);
         let next = starts.partition_point(|start| *start <= time).max(1);
@@ -220,7 +222,8 @@ impl<S: Cell> Log<S> {
         (&mut open.state, &mut self.slice)
     }
 
-    /// Begins a slice at this time if the open one is full, and returns that with its start.
+    /// If the open slice is full, seals it and opens one at `time`. Returns the sealed one and its
+    /// start.
     pub(super) fn seal_before(
         &mut self,
         operator: &impl Sequence<State = S>,
@@ -260,8 +263,8 @@ impl<S: Cell> Log<S> {
         }
     }
 
-    /// Sets the timers after the operator has taken a row or a timer of this time. The log expires
-    /// at the end of a time slice, so that most rows of a busy key move no timer.
+    /// Sets the timers after the operator has processed a row or a timer at `time`. The expiry is
+    /// rounded up to the end of a time slice, so that most rows of a busy key move no timer.
     pub(super) fn settle(&mut self, operator: &impl Sequence<State = S>, time: i64, floor: i64) {
         let Some(open) = &mut self.open else { return };
         open.done_to = open.done_to.max(time);
@@ -301,7 +304,7 @@ impl<S: Cell> Lifetime<Log<S>> for Expiry {
         log.end
     }
 
-    /// A key whose state never ends keeps only that.
+    /// Drops the log. If the key's state never expires, keeps only that state.
     fn expire(&self, log: &mut Log<S>, _: i64) {
         let Some(open) = log.open.as_mut().filter(|_| log.end.is_none()) else {
             return *log = Log::default();

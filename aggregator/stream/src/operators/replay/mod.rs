@@ -1,10 +1,10 @@
-//! Runs an operator that takes the rows of each key in the order of their times, on rows that come
-//! in any order or are retracted.
+//! Runs an operator that needs each key's rows in time order on input that is out of order or has
+//! retractions.
 //!
-//! A row that follows all others of its key goes straight to the operator. Each key also keeps a
-//! [`log`] of its rows and their results, down to the floor. For any other row, the operator runs
-//! again from the last checkpoint before it, and the differences in its results are emitted. That
-//! ends at the first checkpoint whose state is unchanged.
+//! A row that is later than all others of its key goes straight to the operator. Each key also
+//! keeps a [`log`] of its rows and their results, down to the floor. For any other row, the
+//! operator runs again from the last checkpoint before it, and the differences in its results are
+//! emitted. The replay stops at the first checkpoint whose state is unchanged.
 //!
 //! A result must not be more than a millisecond later than the row or the timer that causes it.
 
@@ -35,15 +35,15 @@ use muted::Muted;
 
 /// An operator over the rows of one key. It writes its results to the context.
 pub(super) trait Sequence {
-    /// The timers of this cell only tell whether it is empty.
+    /// The state of one key. Its timers are used only to check whether it is empty.
     type State: Cell;
 
     fn decoding<'s>(&'s self, node: &'s Node) -> &'s <Self::State as Cell>::Context;
 
-    /// For how long after a key's last row its state matters; `None` for ever.
+    /// How long after a key's last row its state is needed; `None` means for ever.
     fn kept_ms(&self) -> Option<i64>;
 
-    /// Takes the rows of one millisecond, in their order. It reports those that are unreadable.
+    /// Processes the sorted rows of one millisecond, and reports those that are unreadable.
     fn add(&self, state: &mut Self::State, key: &[u8], rows: &[Row<'_>], context: &mut Context<'_>);
 
     /// The last time at which a row can still change what [`Sequence::fire`] emits.
@@ -51,7 +51,7 @@ pub(super) trait Sequence {
         None
     }
 
-    /// Must move the deadline.
+    /// Handles the state's deadline. It must advance or clear that deadline.
     fn fire(&self, _state: &mut Self::State, _key: &[u8], _context: &mut Context<'_>) {}
 }
 
@@ -59,7 +59,8 @@ pub(super) trait Sequence {
 pub(super) trait KeyedSequence: Sequence + Debug + Send {
     fn key(&self, head: Head, row: &Loaded<'_>, key: &mut Vec<u8>) -> Result<(), String>;
 
-    /// [`Firing::PerWindow`] if a quiet stream's clock must reach its deadlines.
+    /// Returns [`Firing::PerWindow`] if the clock must fire the deadlines while the stream is
+    /// quiet.
     fn firing(&self) -> Firing {
         Firing::Continuous
     }
@@ -87,17 +88,18 @@ impl Cell for Stateless {
     }
 }
 
-/// See the top of this file. A sort precedes it, and only `logs` outlasts a report.
+/// Feeds rows to a `Sequence`, and replays a key after an out-of-order change. Its input is sorted,
+/// and only `logs` outlasts a report.
 #[derive(Debug)]
 pub(super) struct Replay<S: Cell> {
     pub logs: Store<Log<S>>,
-    /// The rows of the latest millisecond, each behind its length-prefixed key.
+    /// The rows of the latest millisecond, each preceded by its length-prefixed key.
     moment: Changes,
     /// The keys to evaluate again, and the size of their changes.
     outdated: IndexMap<Vec<u8>, Outdated, RandomState>,
     outdated_bytes: usize,
     revision: Option<Revision<S>>,
-    /// Memory for results, and for a key.
+    /// Reusable buffers for results and for a key.
     results: Changes,
     key: Vec<u8>,
 }
@@ -109,16 +111,16 @@ struct Outdated {
     from: Option<i64>,
 }
 
-/// A key that is being evaluated again, a slice in each step.
+/// A key that is being evaluated again, one slice per step.
 #[derive(Debug)]
 struct Revision<S> {
     key: Vec<u8>,
-    /// The latest comes first.
+    /// The changes still to apply, latest first.
     changes: Vec<(Head, Box<[u8]>)>,
     reaches_end: bool,
-    /// A time in the next slice.
+    /// A time within the next slice to evaluate.
     time: i64,
-    /// The state before that slice; `None` for its checkpoint.
+    /// The state at the start of that slice; `None` to restore it from the slice's checkpoint.
     state: Option<S>,
 }
 
@@ -126,7 +128,7 @@ struct Revision<S> {
 pub(super) struct ReplayExecutor<O: Sequence> {
     operator: O,
     replay: Replay<O::State>,
-    /// Memory for keys.
+    /// Reusable buffers for keys.
     key: Vec<u8>,
     keys: Vec<u8>,
 }
@@ -144,7 +146,8 @@ impl<S: Cell> Replay<S> {
         }
     }
 
-    /// Call this before each row. If it returns false, the row must come again.
+    /// Evaluates the buffered rows if `head` has another time. Call this before each row. If it
+    /// returns false, the step is full and the row must be passed again.
     pub fn admit(
         &mut self,
         operator: &impl Sequence<State = S>,
@@ -158,7 +161,7 @@ impl<S: Cell> Replay<S> {
         is_admitted
     }
 
-    /// Reads the open slices of these keys into the processor's cache, with overlapping misses.
+    /// Prefetches the open slices of these keys into the CPU cache, overlapping the cache misses.
     pub fn prefetch(&self, keys: &[&[u8]]) {
         let mut bytes = Vec::with_capacity(keys.iter().map(|it| it.len() + 1).sum());
         keys.iter()
@@ -177,7 +180,7 @@ impl<S: Cell> Replay<S> {
         });
     }
 
-    /// Has the rows of a key evaluated again from this time on.
+    /// Schedules the rows of a key to be evaluated again from the time `from` on.
     pub fn invalidate(&mut self, key: &[u8], from: i64) {
         log::open_key(key, &mut self.key);
         if self.logs.peek(&self.key, Log::done_to).flatten() >= Some(from) {
@@ -186,7 +189,8 @@ impl<S: Cell> Replay<S> {
         }
     }
 
-    /// Call this before a step takes rows. Returns true if it has used up the step.
+    /// Replays one slice if a revision is in progress or too many changes are pending. Call this
+    /// before a step takes rows. Returns true if it has used up the step.
     pub fn catch_up(&mut self, operator: &impl Sequence<State = S>, to: &mut Context<'_>) -> bool {
         (self.revision.is_some() || self.outdated_bytes >= INBOX_BYTES) && self.revise(operator, to)
     }
@@ -243,7 +247,7 @@ impl<S: Cell> Replay<S> {
         true
     }
 
-    /// Takes the rows of one key and millisecond.
+    /// Evaluates the rows of one key and millisecond, or queues them for a replay if out of order.
     fn add(
         &mut self,
         operator: &impl Sequence<State = S>,
@@ -283,7 +287,7 @@ impl<S: Cell> Replay<S> {
         }
     }
 
-    /// Returns false unless the first timer is due at this time.
+    /// Fires the earliest timer if it is due at `time`. Returns whether it did.
     fn fire_first(
         &mut self,
         operator: &impl Sequence<State = S>,
@@ -341,7 +345,8 @@ impl<S: Cell> Replay<S> {
         let rows = with_changes(context.node, &old.rows, &changes);
         let done_to = self.logs.get(&self.key).and_then(Log::done_to);
         let done_to = done_to.max(changes.last().map(|it| it.0.time()));
-        // A timer of the last millisecond may emit a result with the time of the next slice.
+        // Exclude the timers of the slice's last millisecond, which may emit a result with the time
+        // of the next slice.
         let to = end.map_or(done_to.unwrap_or(i64::MIN), |end| end.saturating_sub(2));
         let mut slices = self.evaluate(
             operator,
@@ -391,8 +396,8 @@ impl<S: Cell> Replay<S> {
         })
     }
 
-    /// Fills a slice with rows and their results, and then with those of the timers up to `to`.
-    /// Returns it, and those into which it has overflowed, each with its start.
+    /// Evaluates `rows` and the timers up to `to`, storing rows and results in a slice. Returns
+    /// that slice and any that were split off, each with its start.
     fn evaluate(
         &mut self,
         operator: &impl Sequence<State = S>,
@@ -441,7 +446,8 @@ fn change_bytes(row: &[u8]) -> usize {
     size_of::<(Head, Box<[u8]>)>() + row.len()
 }
 
-/// The order of a sort by event time. The results of one window have no offsets to tell them apart.
+/// Orders rows by event time and position. The results of one window have no offsets, so their
+/// columns break ties.
 fn order(node: &Node, one: &Row<'_>, other: &Row<'_>) -> std::cmp::Ordering {
     let key = |(position, row): &Row<'_>| {
         let time = position.event_time;
@@ -454,7 +460,7 @@ fn order(node: &Node, one: &Row<'_>, other: &Row<'_>) -> std::cmp::Ordering {
     key(one).cmp(&key(other)).then_with(by_columns)
 }
 
-/// The rows of a slice after some changes, in their order. Each says whether it is new.
+/// Applies `changes` to a slice's rows. Returns them sorted, each with a flag that is true if new.
 fn with_changes<'r>(
     node: &Node,
     stored: &'r [u8],
@@ -473,14 +479,14 @@ fn with_changes<'r>(
     rows
 }
 
-/// Returns false if the multiset lacks the row.
+/// Removes one copy of `row` from the multiset. Returns false if there is none.
 fn take_one<'r>(rows: &mut HashMap<Row<'r>, usize>, row: &Row<'r>) -> bool {
     let count = rows.get_mut(row).filter(|count| **count > 0);
     count.map(|count| *count -= 1).is_some()
 }
 
-/// Retracts the results that only the old slice has, and inserts the new ones. Those below the
-/// floor are final.
+/// Retracts the results that only the old slice has, and inserts the new ones. Results below the
+/// floor are final, and stay unchanged.
 fn emit_differences(old: &Slice, new: &[(i64, Slice)], context: &mut Context<'_>) {
     let floor = context.clock.closed_at;
     let is_open = |row: &Row<'_>| row.0.event_time > floor;
@@ -498,7 +504,8 @@ fn emit_differences(old: &Slice, new: &[(i64, Slice)], context: &mut Context<'_>
     }
 }
 
-/// Lets an operator write to `results`. Its faults and counts are reported only the first time.
+/// Runs `evaluate` with its output in `results`. Errors and counts are reported only if
+/// `is_first_time`.
 fn capture(
     results: &mut Changes,
     context: &mut Context<'_>,
@@ -520,7 +527,8 @@ fn capture(
 }
 
 impl Context<'_> {
-    /// Passes each row on, decoded, and reports those that are unreadable.
+    /// Decodes each row and passes it to `take`. Reports the rows for which that fails as
+    /// unreadable.
     pub(super) fn each_row(
         &mut self,
         rows: &[Row<'_>],

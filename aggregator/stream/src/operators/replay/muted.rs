@@ -1,4 +1,4 @@
-//! The reporter of rows that are evaluated again, whose faults have been reported before.
+//! A reporter that discards everything, for replayed rows whose errors were reported before.
 
 use streamgauge_aggregates::partial::SourceRecord;
 use streamgauge_aggregates::window::Window;

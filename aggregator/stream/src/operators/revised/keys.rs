@@ -26,20 +26,21 @@ use crate::state::store::{Cell, Functions, Store, Timers};
 #[derive(Debug)]
 pub(super) struct LatestKeys {
     pub store: Store<Records>,
-    /// With the rollup's windows, which decide when a block expires.
+    /// Set if keys are packed: their blocks, and the rollup's windows, which decide when a block
+    /// expires.
     pub packed: Option<(Blocks, WindowAssigner)>,
     key: UpsertKey,
 }
 
-/// A row that an upsert brings.
+/// The row that an upsert inserts.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Insert<'a> {
     pub group: &'a [u8],
-    /// From this watermark on, nothing needs to know of the row.
+    /// The watermark from which the row is no longer needed.
     pub expiry: i64,
 }
 
-/// A row that was inserted, as far as its retraction needs it.
+/// The parts of an inserted row that are needed to retract it.
 #[derive(Debug)]
 pub struct Inserted {
     pub id: RowId,
@@ -51,7 +52,7 @@ pub struct Inserted {
 pub struct Changes {
     pub retracted: Vec<Inserted>,
     pub inserted: Option<RowId>,
-    /// True if the upsert replaces a record that is known here.
+    /// True if the upsert replaces a record that is in the state.
     pub was_known: bool,
 }
 
@@ -96,7 +97,8 @@ impl LatestKeys {
             .transpose()?
             .unwrap_or_default();
         let outcome = change(&mut records);
-        // No event time in the block is later than `window_end`, which follows the timestamp.
+        // Add 1 ms: the block's event times are at most `window_end`, which follows the record
+        // timestamp.
         let expiry = || end.saturating_add(1).saturating_add(windows.reach_ms());
         if !records.0.is_empty() {
             blocks.append((end, expiry), &name, |out| records.encode(out));
@@ -109,8 +111,8 @@ impl LatestKeys {
         self.key == UpsertKey::Key
     }
 
-    /// Takes an upsert; `None` if a later record has replaced it already. A record without a row is
-    /// kept only if `keeps_empty`.
+    /// Applies an upsert. Returns `None` if a later record has already replaced it. A record
+    /// without a row is kept only if `keeps_empty`.
     pub fn upsert(
         &mut self,
         position: Position,
@@ -121,7 +123,7 @@ impl LatestKeys {
         let mut key = Vec::new();
         put_optional_bytes(&mut key, upsert.key);
         match (upsert.key, self.key) {
-            // A client has written this record. It replaces nothing.
+            // A keyless record comes from a client and replaces nothing, so key it by position.
             (None, _) => position.encode(&mut key),
             (Some(_), UpsertKey::KeyAndTimestamp) => put_signed(&mut key, upsert.timestamp),
             (Some(_), UpsertKey::Key | UpsertKey::Session) => {}

@@ -1,6 +1,6 @@
-//! Windows over rows that are revised. A group keeps its rows, so it can split a session, report
-//! an empty window, tell which of its windows is the latest, and find the last reading before a
-//! window. `aggregate.rs` can do none of these, but needs less memory.
+//! Windows over rows that are revised. A group keeps its rows, so it can split a session, report an
+//! empty window, identify its latest window, and find the last counter reading before a window.
+//! `aggregate.rs` can do none of these, but needs less memory.
 
 mod keys;
 mod packed;
@@ -35,7 +35,7 @@ pub(super) struct RevisedExecutor {
 }
 
 impl RevisedExecutor {
-    /// `None` unless the aggregation needs its rows.
+    /// Returns `None` unless the aggregation needs to keep its rows.
     pub fn new(aggregate: &Arc<Aggregate>, job: &Plan) -> Option<RevisedExecutor> {
         let rules = Rules {
             windows: (aggregate.windows.clone()).filter(|_| aggregate.takes_retractions)?,
@@ -72,7 +72,8 @@ impl Executor for RevisedExecutor {
         let mut accumulators = Vec::from_iter(functions.map(Accumulator::new));
         (aggregation.arguments).add(&row.row, &computed, head.position, &mut accumulators);
         encode_all(&accumulators, &mut encoded);
-        // The results of one window share a position. A hash lets a retraction find its row.
+        // The results of one window share a position, so add a hash by which a retraction finds its
+        // row.
         let hash = u64::from(partition_for_key(&encoded, i32::MAX).unsigned_abs()) << 32;
         let [first, last] = [0, u32::MAX].map(|number| RowId {
             position: head.position,

@@ -16,12 +16,13 @@ use streamgauge_physical_plan::tree::hash_bytes;
 use super::rows::{GroupRows, RowId, Rules, total_of};
 use crate::state::blocks::Blocks;
 
-/// A pane's rows are divided by time into so many parts. Only the current part is being written.
+/// The number of time parts into which a pane's rows are divided. Only the current one is written.
 const PARTS: Knob<i64> = Knob {
     production: 64,
     test: 3,
 };
-/// A larger total, such as a set, would cost more to decode for each row than to compute anew.
+/// The largest total that is updated row by row. A larger one, such as a set, would cost more to
+/// decode for each row than to recompute.
 const TOTAL_BYTES_MAX: Knob<usize> = Knob {
     production: 512,
     test: 40,
@@ -44,8 +45,8 @@ impl PackedRows {
             put_unsigned(out, id.index);
             put_optional_bytes(out, accumulators);
         });
-        // A block of one group cannot be split, so it is cleaned with a probability of 1 /
-        // oversize.
+        // Purge retracted rows with a probability of 1 / oversize, as a one-group block cannot be
+        // split.
         let draw = || hash_bytes(&id.position.offset.to_le_bytes());
         if accumulators.is_none() && draw() % self.blocks.oversize(end, group) == 0 {
             let retracted = self.retracted(end, group);
@@ -54,7 +55,7 @@ impl PackedRows {
         }
     }
 
-    /// Computes the totals that are marked in a group's cell.
+    /// Recomputes, from the blocks, the pane totals that are marked as stale in a group's cell.
     pub fn refresh(&self, rules: &Rules, group: &[u8], rows: &mut GroupRows) {
         let times = Vec::from_iter(rows.times_from(i64::MIN));
         for pane in times.into_iter().filter_map(|it| rules.windows.pane_at(it)) {
@@ -73,7 +74,8 @@ impl PackedRows {
                 });
                 inserted.retain(|(id, _)| !retracted.contains(id));
                 inserted.sort_by_key(|(id, _)| *id);
-                // Only the total of the earlier blocks stays in memory.
+                // Fold after each block, so that only the total of the earlier blocks stays in
+                // memory.
                 let parts = valid.iter().chain(inserted.iter().map(|(_, row)| row));
                 valid = Vec::from_iter(encoded_total(rules, parts.map(Vec::as_slice)));
             }
@@ -95,7 +97,8 @@ impl PackedRows {
     }
 }
 
-/// Adds a row to the total of its pane, or marks that total after a retraction.
+/// Adds a row to its pane's total. Marks the total as stale instead after a retraction, or if it is
+/// large.
 pub(super) fn change_total(rules: &Rules, rows: &mut GroupRows, pane: Window, row: Option<&[u8]>) {
     let [id, mark] = ids_of(pane);
     let known = rows.between(id..=id).next().map(|(_, total)| total);
@@ -111,7 +114,7 @@ pub(super) fn change_total(rules: &Rules, rows: &mut GroupRows, pane: Window, ro
     }
 }
 
-/// The ids of a pane's total, and of the mark that stands in for it.
+/// The row ids of a pane's total, and of the mark that replaces it while it is stale.
 fn ids_of(pane: Window) -> [RowId; 2] {
     let first = RowId::first_at(pane.start());
     [first, RowId { index: 1, ..first }]

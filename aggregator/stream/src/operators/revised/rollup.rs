@@ -7,11 +7,11 @@
 //! Nothing waits for the watermark here: the windows keep their rows and compute a changed group
 //! again, so the order of the keys does not matter. `share.rs` divides the work among tasks.
 //!
-//! **A reset of the source** writes results for windows that are closed here. Where the job goes by
+//! **A reset of the source** writes results for windows that are closed here. If the job follows
 //! the source's watermark, these are dropped and not counted as late, because the broker starts a
-//! version of this job that reads them.
+//! new version of this job that reads them.
 //!
-//! Each item of a snapshot begins with a byte that says whose it is.
+//! Each snapshot item begins with a byte that identifies the store that owns it.
 
 use streamgauge_aggregates::accumulator::decode_all;
 use streamgauge_aggregates::partial::{Event, RowBytes, Upsert};
@@ -39,7 +39,7 @@ const OWNERS: [u8; 4] = [KEYS, GROUPS, PACKED_KEYS, PACKED_ROWS];
 /// The item with the state that belongs to no key.
 const HEAD: u8 = 255;
 
-/// A filter forgets a key at the latest when it has seen a result that is this much newer.
+/// A filter drops a key's state at the latest when it reads a result that is this much newer.
 const FILTER_MEMORY_MS: i64 = 3_600_000;
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(crate) struct LatestOperator {
     keeps_closed: bool,
     watermark: i64,
     keys: LatestKeys,
-    /// `None` for a filter.
+    /// The rollup's windows; `None` for a filter.
     windows: Option<RetractingWindows>,
     /// For a filter: the keys of results up to this timestamp may have been forgotten.
     forgotten_to: i64,
@@ -82,8 +82,8 @@ impl LatestOperator {
         }
     }
 
-    /// Writes the record of a filter, and a tombstone for each earlier one that it does not
-    /// overwrite.
+    /// For a filter: writes an upsert's record, and a tombstone for each earlier record of its key
+    /// that it does not overwrite.
     fn pass_on(
         &mut self,
         event: &Event<'_>,
@@ -146,7 +146,7 @@ impl LatestOperator {
         (share.of(cached.cells), share.of(cached.logical_bytes))
     }
 
-    /// In the order of [`OWNERS`].
+    /// The stores, in the order of [`OWNERS`].
     fn stores_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyStore<Functions>> {
         let mut stores: Vec<&mut dyn AnyStore<Functions>> = vec![&mut self.keys.store];
         if let Some(windows) = &mut self.windows {
@@ -199,7 +199,7 @@ impl Operator for LatestOperator {
             decode_all(&windows.rules.functions, accumulators, &mut Vec::new())?;
             match windows.expiry(group, event.position.event_time, late_at) {
                 Ok(expiry) => insert = Some(Insert { group, expiry }),
-                // The window is marked until the next version has recomputed it.
+                // Mark the window as incomplete until the next job version has recomputed it.
                 Err(Some(_)) if upsert.may_be_recomputed => {
                     reporter.dropped(event.position.event_time, 0)
                 }
@@ -257,7 +257,7 @@ impl Operator for LatestOperator {
     }
 
     fn open_panes(&self) -> Vec<Window> {
-        // Combine goes by `next_due` instead.
+        // No panes are listed, because combine uses `next_due` for this operator.
         Vec::new()
     }
 
@@ -273,7 +273,7 @@ impl Operator for LatestOperator {
         };
         StateSize {
             windows: usize::from(self.next_due().is_some()),
-            // The source's keys are no groups of this job, so a declared limit does not count them.
+            // Count only the groups: the declared limit does not apply to the source's keys.
             groups: self.windows.as_ref().map_or(0, |it| counted(&it.groups).0),
             bytes: self.stores().map(|store| counted(store).1).sum(),
         }

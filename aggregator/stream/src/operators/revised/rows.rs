@@ -28,16 +28,16 @@ use crate::state::store::{Cell, Functions, Timers};
 /// The memory of a row or a window in a B-tree that is two thirds full, with its allocation.
 const ENTRY_BYTES: usize = 96;
 
-/// Names a row. Rows sort by event time.
+/// Identifies a row. Ids sort by event time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowId {
     pub position: Position,
-    /// Tells the rows of one position apart.
+    /// Distinguishes rows with the same position.
     pub index: u64,
 }
 
 impl RowId {
-    /// Sorts before all rows of this time.
+    /// An id that sorts before all rows of this time.
     pub fn first_at(event_time: i64) -> RowId {
         let position = Position {
             event_time,
@@ -73,26 +73,25 @@ impl Rules {
 pub(super) struct GroupRows {
     /// The encoded accumulators of each row alone.
     rows: BTreeMap<RowId, Box<[u8]>>,
-    /// The size of their encoded accumulators.
+    /// The total size of the encoded accumulators in `rows`.
     row_bytes: usize,
-    /// Where windows overlap: the encoded totals of panes that have not changed since they were
-    /// computed, by their starts. Snapshots do not have these. The state size leaves them out too,
-    /// so that it does not depend on eviction.
+    /// For overlapping windows: a cache of the encoded totals of unchanged panes, by pane start. It
+    /// is not in snapshots, and not counted in the state size, which must not depend on eviction.
     panes: BTreeMap<i64, Box<[u8]>>,
     /// The results of windows that are not closed.
     pub reported: BTreeMap<Window, Reported>,
     /// The last instants of the windows that have changed since their report. For sessions: an
     /// instant within each.
     pub changed: Spans,
-    /// With `empty: zero`: the last instants of the windows that need a result, with rows or not.
+    /// With `empty: zero`: the last instants of the windows that need a result even without rows.
     pub expected: Spans,
-    /// For sessions: one that begins up to this time continues a session that was cut.
+    /// A session that begins at or before this time continues a long session that was cut.
     pub long_until: Option<i64>,
     pub timers: Timers,
     last_readings: LastReadings,
 }
 
-/// Takes the results of one group.
+/// The destination for the results of one group.
 pub(super) struct Output<'a> {
     pub reporter: &'a mut dyn Reporter,
     pub group: &'a [u8],
@@ -106,7 +105,7 @@ impl GroupRows {
         self.rows.insert(id, accumulators.into());
     }
 
-    /// Returns false if the row is gone already.
+    /// Removes a row. Returns false if it was already gone.
     pub fn remove(&mut self, id: RowId) -> bool {
         self.forget_pane(id.position.event_time);
         let removed = self.rows.remove(&id);
@@ -114,8 +113,8 @@ impl GroupRows {
         removed.is_some()
     }
 
-    /// Drops the total of the last pane that begins by this time. If the time is in a later pane,
-    /// that only costs its recomputation.
+    /// Drops the cached total of the last pane that starts at or before `time`. If `time` is in a
+    /// later pane, this only costs a recomputation.
     fn forget_pane(&mut self, time: i64) {
         let start = self
             .panes
@@ -145,7 +144,8 @@ impl GroupRows {
         rows.map(|(id, _)| id.position.event_time)
     }
 
-    /// Drops the first rows, for as long as their times are no longer needed.
+    /// Drops the oldest rows while `is_needless` holds for their times, keeping their counter
+    /// readings.
     pub fn remove_first(&mut self, rules: &Rules, is_needless: impl Fn(i64) -> bool) {
         while let Some((&id, row)) = self.rows.first_key_value()
             && is_needless(id.position.event_time)
@@ -157,8 +157,9 @@ impl GroupRows {
         }
     }
 
-    /// Call this after the expiry was set without regard to the last readings of counters. If that
-    /// leaves the group without one, it keeps them until they expire after `late_at`.
+    /// If the group has no expiry left, keeps it alive until its last counter readings expire, or
+    /// drops those if they have expired at `late_at`. Call this after setting the expiry from the
+    /// rows.
     pub fn keep_last_readings(&mut self, rules: &Rules, late_at: i64) {
         if self.timers.expiry.is_some() || self.last_readings.is_empty() {
             return;
@@ -170,7 +171,8 @@ impl GroupRows {
         }
     }
 
-    /// The times of the rows in reported windows whose steps depend on this row.
+    /// The times of the later rows, in reported windows, whose counter increments depend on this
+    /// row.
     pub fn successors(&self, rules: &Rules, id: RowId) -> Vec<i64> {
         let end = self.reported.last_key_value().map(|(last, _)| last.end());
         let later = self.rows.range(id..);
@@ -183,7 +185,7 @@ impl GroupRows {
                 if rules.forget_after_ms.is_some()
                     && rules.functions.iter().any(|it| it.holds_readings())
                 {
-                    // A reading also holds in windows without rows.
+                    // Also include later windows without rows, into which a reading carries over.
                     let is_empty = |it: &&Window| {
                         let mut rows = self
                             .rows
@@ -204,7 +206,7 @@ impl GroupRows {
         Some(self.linked(rules, window, total))
     }
 
-    /// Gives the aggregates of a window the last readings before it.
+    /// Links a window's aggregates to the last counter readings before it.
     pub fn linked(
         &self,
         rules: &Rules,
@@ -247,7 +249,8 @@ impl GroupRows {
         self.rows.range(bounds).map(|(_, row)| &**row)
     }
 
-    /// Writes the result of a window, or without aggregates takes back the one that is shown.
+    /// Writes the result of a window. If `aggregates` is `None`, retracts its current result
+    /// instead.
     pub fn report(
         &self,
         window: Window,

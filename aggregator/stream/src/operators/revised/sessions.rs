@@ -1,8 +1,8 @@
 //! Sessions over rows that can be retracted. A retraction may shorten a session, split it or remove
 //! it, so the sessions of a group are found anew from its rows.
 //!
-//! That takes a pass over the rows. So a change only sets the timers to times that are not too
-//! late, and the pass is made when one of them is reached.
+//! That takes a pass over the rows. So a change only sets the timers to a conservative early time,
+//! and the pass is made when one of them fires.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::operators::operator::Reported;
 /// A session, or the part of a long one between two cuts.
 struct Session {
     window: Window,
-    /// For a part of a long session: the end of the pause after its last row.
+    /// For a part of a long session: the end of the session gap after its last row.
     long_until: Option<i64>,
 }
 
@@ -36,7 +36,8 @@ pub(super) fn note_change(
     rows.changed.add(time, time);
     let earliest = match is_insert && windows.max_ms().is_none() {
         true => pane.last.max_timestamp(),
-        // The rows before this one may now make a session that ends earlier, or that is cut.
+        // Use the earliest time: the rows before this one may form a session that ends earlier, or
+        // that is cut.
         false => {
             rows.times_from(i64::MIN)
                 .next()
@@ -49,7 +50,7 @@ pub(super) fn note_change(
     }
 }
 
-/// Reports the changed sessions that are over at `to`, and takes back those that are gone.
+/// Emits the changed sessions that have ended at `to`, and retracts those that no longer exist.
 pub(super) fn report(
     rules: &Rules,
     windows: &SessionWindows,
@@ -70,7 +71,7 @@ pub(super) fn report(
     gone.retain(|window| !current.contains(window));
     let overlap =
         |one: &Window, other: &Window| one.start() < other.end() && other.start() < one.end();
-    // A result stays until the session that takes its place is reported.
+    // Keep an old result until the overlapping session that replaces it is emitted.
     let has_heir = |old: &Window| due.iter().chain(&waiting).any(|new| overlap(old, new));
     for old in gone
         .extract_if(.., |old| !has_heir(old))
@@ -108,21 +109,22 @@ pub(super) fn forget(rules: &Rules, windows: &SessionWindows, rows: &mut GroupRo
     let closed = sessions.partition_point(|session| session.window.is_closed_at(late_at));
     if let Some(last) = sessions[..closed].last() {
         rows.remove_first(rules, |time| time < last.window.end());
-        // Later results stay even if their windows are closed: a longer session takes them back.
+        // Keep later results even if their windows are closed: a longer session will retract them.
         rows.reported.retain(|window, _| *window > last.window);
         rows.long_until = last.long_until;
     }
     let first_open = sessions
         .get(closed)
         .map(|session| session.window.max_timestamp());
-    // A row may still continue a long session whose parts are all closed.
+    // Keep the group until `long_until`: a row may still continue a long session whose parts are
+    // closed.
     rows.timers.expiry = first_open.or(rows.long_until.filter(|until| *until > late_at));
     rows.keep_last_readings(rules, late_at);
 }
 
 /// The sessions of a group, in their order.
 fn sessions_of(windows: &SessionWindows, rows: &GroupRows) -> Vec<Session> {
-    // The runs of rows that touch each other, within the stretches between cuts.
+    // Merge rows within the gap of each other into parts, without crossing a cut.
     let mut parts: Vec<Window> = Vec::new();
     for alone in rows
         .times_from(i64::MIN)

@@ -20,11 +20,11 @@ use crate::operators::operator::Reporter;
 
 #[derive(Debug)]
 pub(super) enum Share {
-    /// The task's groups, and the keys of their rows.
+    /// The task has both its groups and the source keys of their rows.
     All,
-    /// Some keys, with the route to the groups.
+    /// The task has some source keys, and sends their rows to the groups' tasks by this route.
     Keys(Arc<Stages>, Route),
-    /// Some groups, or none in a task that only gathers results.
+    /// The task has some groups, or none if it only gathers results.
     Groups,
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use streamgauge_common::codec::{CodecError, Reader, put_signed, put_unsigned};
 
-/// The last instant of each span, by its first.
+/// Maps the first instant of each span to its last.
 #[derive(Debug, Default)]
 pub(super) struct Spans(BTreeMap<i64, i64>);
 

@@ -20,7 +20,7 @@ use crate::state::store::{AnyStore, Store};
 pub(super) struct RetractingWindows {
     pub rules: Rules,
     pub groups: Store<GroupRows>,
-    /// The groups that the current round of reports has left, with their keys; the next one last.
+    /// The groups still to report in the current round, with their keys; the next one is last.
     pending: Vec<(String, Box<[u8]>)>,
     round: Option<Round>,
     /// Set if the groups have only the totals of their panes.
@@ -31,12 +31,12 @@ pub(super) struct RetractingWindows {
     pub is_expiring: bool,
 }
 
-/// The windows that some groups report in one go.
+/// The windows that one round of reports covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Round {
-    /// Those that are over at this time.
+    /// The windows that have ended at this time.
     Over(i64),
-    /// The open ones that have changed, up to the one with this last instant.
+    /// The open windows that have changed, up to the one with this last instant.
     Open(i64),
 }
 
@@ -53,7 +53,7 @@ impl RetractingWindows {
         }
     }
 
-    /// Slices the groups, unless a window depends on other windows of its group.
+    /// Enables time slices if the job has a floor and no window depends on others of its group.
     pub fn with_slices(mut self, job: &Plan) -> RetractingWindows {
         let is_sliced = job.has_floor() && !job.has_linked_windows();
         self.slice_ms = is_sliced.then(|| self.rules.windows.reach_ms().max(1));
@@ -66,8 +66,8 @@ impl RetractingWindows {
         self.slice_ms.is_none().then_some(UNSLICED_BYTES_MAX)
     }
 
-    /// Changes each cell that has a window with this time. `change` also gets the last instants of
-    /// the cell's open windows.
+    /// Applies `change` to each of the group's cells that has a window containing `time`. `change`
+    /// also gets the range of the last instants of the cell's open windows.
     fn update(
         &mut self,
         group: &[u8],
@@ -94,8 +94,8 @@ impl RetractingWindows {
         }
     }
 
-    /// The watermark from which a row of this time may no longer be needed. An error has its last
-    /// window if that is closed, and nothing if the time is in no window.
+    /// The watermark from which a row at `time` may no longer be needed. The error holds the row's
+    /// last window if that is closed, or `None` if the time is in no window.
     pub fn expiry(&self, group: &[u8], time: i64, late_at: i64) -> Result<i64, Option<Window>> {
         let pane = self.rules.windows.pane_at(time).ok_or(None)?;
         let joins_session = || {
@@ -109,7 +109,7 @@ impl RetractingWindows {
         }
     }
 
-    /// If the row is still kept: a watermark that may be the first to drop it.
+    /// The earliest watermark that may drop the row; `None` if it is no longer kept.
     pub fn kept_until(&self, group: &[u8], id: RowId) -> Option<i64> {
         let rows = self.groups.get(group).filter(|rows| rows.contains(id))?;
         rows.timers.expiry
@@ -165,7 +165,7 @@ impl RetractingWindows {
         });
     }
 
-    /// See [`crate::operators::operator::Operator::report`]. [`Self::forget`] comes next.
+    /// See [`crate::operators::operator::Operator::report`]. Call [`Self::forget`] afterwards.
     pub fn report(&mut self, due: Due, reporter: &mut dyn Reporter) -> bool {
         let mut reports = 0;
         while !self.is_expiring {
@@ -208,8 +208,8 @@ impl RetractingWindows {
             (Some(time), _) => Some(Round::Over(time)),
             (None, Some(Round::Open(_))) => None,
             (None, _) => due.and_open.then(|| {
-                // With one key for each group, a window of the future must not hide the current
-                // one.
+                // If results are keyed by group alone, stop at the current window, or a future one
+                // would overwrite it.
                 let current = self
                     .rules
                     .windows
@@ -256,7 +256,8 @@ impl Rules {
         self.set_timers(rows, i64::MIN);
     }
 
-    /// With `empty: zero`: the last instant of the last window that a row in this pane asks for.
+    /// With `empty: zero`: the last instant of the last window that needs a result because of a row
+    /// in this pane.
     fn last_expected(&self, pane: Pane) -> Option<i64> {
         let last_start = pane
             .span
@@ -332,7 +333,8 @@ impl Rules {
         Some(self.windows.pane_at(time)?.last.max_timestamp())
     }
 
-    /// For `late_at`, see [`GroupRows::keep_last_readings`].
+    /// Recomputes the group's deadline and expiry. For `late_at`, see
+    /// [`GroupRows::keep_last_readings`].
     fn set_timers(&self, rows: &mut GroupRows, late_at: i64) {
         let due = [&mut rows.changed, &mut rows.expected].map(|spans| self.first_window(spans));
         rows.timers.deadline = due.iter().flatten().map(Window::max_timestamp).min();

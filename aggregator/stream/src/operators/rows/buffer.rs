@@ -1,4 +1,4 @@
-//! Collects the rows of a query that ends by their partitions, for the operators that need all.
+//! Buffers the rows of a bounded query by partition, for operators that need all of them.
 
 use std::hint::black_box;
 
@@ -12,7 +12,7 @@ use super::changes::{Changes, Head};
 use super::packed_rows::{put_row, rows_in};
 use super::prefetch::{KEYS_MIN, with_column_keys};
 
-/// The memory of a partition beside its key and its rows.
+/// The memory of a partition, excluding its key and its rows.
 const PARTITION_BYTES: usize = 256;
 const CACHE_LINE_BYTES: usize = 64;
 
@@ -29,10 +29,10 @@ pub(in crate::operators) struct Buffer {
 
 #[derive(Debug, Default)]
 struct Partition {
-    /// In the order of their arrival.
+    /// The packed rows, in arrival order.
     rows: Vec<u8>,
     count: usize,
-    /// Those of `rows` that have yet to be removed.
+    /// Retracted rows that have yet to be removed from `rows`.
     retracted: Vec<u8>,
 }
 
@@ -60,7 +60,8 @@ impl Buffer {
         Ok(())
     }
 
-    /// Reads into the processor's cache the places to which the first rows of an inbox are added.
+    /// Prefetches into the CPU cache the memory to which the first rows of an inbox will be
+    /// appended.
     pub fn prefetch(&self, key: &[Output], node: &Node, inbox: &Changes) {
         if self.partitions.len() >= KEYS_MIN.get() {
             with_column_keys(key, node, inbox, |keys| {
@@ -72,8 +73,7 @@ impl Buffer {
         }
     }
 
-    /// Removes the partition with the least key, and returns the [rows](rows_in) that are left of
-    /// it.
+    /// Removes the partition with the smallest key, and returns its unretracted [rows](rows_in).
     pub fn pop(&mut self) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.is_sorted, true) {
             (self.partitions).sort_unstable_by(|one, _, other, _| other[..].cmp(&one[..]));
@@ -84,14 +84,14 @@ impl Buffer {
         };
         self.bytes -= PARTITION_BYTES + key.len() + partition.bytes();
         partition.apply_retractions();
-        // The cache misses of a small partition then overlap.
+        // Touch the first cache lines at once, so that a small partition's cache misses overlap.
         let lines = partition.rows.iter().step_by(CACHE_LINE_BYTES).take(16);
         black_box(lines.fold(0, |all, it| all | it));
         Some(partition.rows)
     }
 
-    /// The memory of all rows, and that of the work on one partition, with so many bytes for each
-    /// row and two copies of its texts.
+    /// The memory of all rows, plus working memory for the largest partition: `row_bytes` per row
+    /// and two copies of its data.
     pub fn bytes(&self, row_bytes: usize) -> usize {
         let (rows, bytes) = self.largest;
         self.bytes + rows * row_bytes + 2 * bytes

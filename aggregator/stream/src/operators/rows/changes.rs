@@ -5,27 +5,28 @@ use std::collections::VecDeque;
 use streamgauge_aggregates::accumulator::Position;
 use streamgauge_common::testing::Knob;
 
-/// A block ends with so many rows, or once their columns have this size.
+/// The most rows in a block. A block also ends once its columns reach `BLOCK_BYTES`.
 const BLOCK_ROWS: Knob<usize> = Knob {
     production: 512,
     test: 5,
 };
 const BLOCK_BYTES: usize = 48 << 10;
-/// The size of a row beside its columns. The order of a replay's steps depends on this number.
+/// The size counted for a row, excluding its columns. The order of a replay's steps depends on it.
 const HEAD_BYTES: usize = 56;
 
-/// What a row has beside its columns.
+/// The metadata of a row: everything except its columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// A retraction has the position, and the columns, of the insert that it takes back.
+    /// A retraction has the same position, and the same columns, as the insert that it retracts.
     pub position: Position,
-    /// The event time of the change that takes the row back; `None` for an insert.
+    /// The event time of the change that retracts the row; `None` for an insert.
     pub retracted_at: Option<i64>,
-    /// Of a join.
+    /// The node's input that receives the row: for a join, 0 is left and 1 is right.
     pub side: usize,
 }
 
-/// The rows lie in blocks, so that none is moved when the batch grows or shrinks.
+/// A queue of inserts and retractions, stored in blocks so that no row moves as it grows or
+/// shrinks.
 #[derive(Debug, Default)]
 pub struct Changes {
     full: VecDeque<Block>,
@@ -41,7 +42,7 @@ pub struct Changes {
 
 #[derive(Debug, Default)]
 struct Block {
-    /// Each with the end of its row in `columns`.
+    /// Each row's head, with the offset at which the row ends in `columns`.
     heads: Vec<(Head, usize)>,
     columns: Vec<u8>,
 }
@@ -98,7 +99,7 @@ impl Changes {
         self.end_row(head, start);
     }
 
-    /// Adds nothing if `write` fails.
+    /// Adds a row whose columns `write` appends. Adds nothing if `write` fails.
     #[inline]
     pub fn try_write<E>(
         &mut self,
@@ -121,7 +122,7 @@ impl Changes {
         }
     }
 
-    /// The next block is likely to be like this one.
+    /// Starts a new block, sized like the one that it follows.
     #[cold]
     fn end_block(&mut self) {
         let (rows, bytes) = (
@@ -165,7 +166,7 @@ impl Changes {
         )
     }
 
-    /// Removes the first so many rows.
+    /// Removes the first `count` rows.
     pub fn discard(&mut self, mut count: usize) {
         while count > 0 && !self.is_empty() {
             let (block, from) = (self.full.front().unwrap_or(&self.last), self.taken);

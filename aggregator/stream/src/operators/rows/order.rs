@@ -13,7 +13,7 @@ use streamgauge_common::value::Value;
 use streamgauge_logical_plan::expression::function::order::array_key;
 use streamgauge_physical_plan::tree::{Loaded, Node, SortKey};
 
-/// Rows with equal keys are in the order of their positions.
+/// A row with its sort keys. Rows with equal keys are ordered by position.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Ordered {
     pub keys: SmallVec<Key, 1>,
@@ -28,7 +28,8 @@ pub struct Key {
     value: Value<'static>,
     /// The nanoseconds after the millisecond of a timestamp.
     nanos: u32,
-    /// True for the words of a STRING from `infinity` on. All others come before the timestamps.
+    /// True for a STRING that is not a time and sorts at or after `infinity`. It sorts after
+    /// timestamps, while all other strings sort before them.
     follows_times: bool,
     is_descending: bool,
     nulls_first: bool,
@@ -52,7 +53,7 @@ impl Ordered {
         }
     }
 
-    /// Takes the row's event time as the first key, which it was read from.
+    /// Replaces the first key with the row's event time, which was read from that key.
     pub fn go_by_time(&mut self) {
         if let Some(first) = self.keys.first_mut() {
             first.nanos = Epoch::of(&first.value).map_or(first.nanos, |it| it.nanos);
@@ -62,13 +63,13 @@ impl Ordered {
         }
     }
 
-    /// Reads into the processor's cache what a comparison by the first key needs.
+    /// Prefetches into the CPU cache what a comparison by the first key needs.
     #[inline]
     pub fn prefetch(&self) {
         black_box(self.keys.first().map(|it| (it.value.is_null(), it.nanos)));
     }
 
-    /// `None` for NULL.
+    /// The value of the first key; `None` for NULL.
     pub fn first_value(&self) -> Option<&Value<'static>> {
         Some(&self.keys.first()?.value).filter(|value| !value.is_null())
     }
@@ -84,7 +85,7 @@ impl Ordered {
         }
     }
 
-    /// True if the row comes first by its keys. Rows without keys go by their positions.
+    /// True if this row's keys sort before the other's. Rows without keys are compared by position.
     #[inline]
     pub fn precedes(&self, other: &Ordered) -> bool {
         match self.keys.is_empty() {
@@ -93,7 +94,7 @@ impl Ordered {
         }
     }
 
-    /// A number in the order of the first key, if that is an integer or a time in both rows.
+    /// An integer that sorts like the first key, if that key is an integer or a time in both rows.
     pub fn prefix(&self, other: &Ordered) -> Option<i64> {
         let (key, other) = self.keys.first().zip(other.keys.first())?;
         match (&key.value, &other.value) {
@@ -104,7 +105,7 @@ impl Ordered {
         }
     }
 
-    /// Breaks ties by partition and offset, as a sort by event time does among equal times.
+    /// Compares by keys, and breaks ties by partition and offset as a sort by event time does.
     pub fn cmp_by_offsets(&self, other: &Ordered) -> Ordering {
         let place = |row: &Ordered| (row.position.partition, row.position.offset);
         self.keys
@@ -115,8 +116,8 @@ impl Ordered {
             })
     }
 
-    /// The row itself is left empty. A text that spells a time is sorted as that time. Where the
-    /// latest time comes first, so does the latest of its rows.
+    /// Evaluates the sort keys of a row, and leaves the `row` field empty. A text that represents a
+    /// time sorts as that time. If the first key is a descending time, the later row wins a tie.
     pub fn of_keys(
         keys: &[SortKey],
         prefers_later: bool,
@@ -151,7 +152,8 @@ impl Ordered {
             })
         };
         let may_be_epoch = keys.first().is_some_and(|key| key.may_be_epoch);
-        // Collecting a `Result` copies each key several times.
+        // Handle a single key separately, because collecting a `Result` copies each key several
+        // times.
         let keys: SmallVec<_, _> = match keys {
             [only] => SmallVec::from([key(only)?]),
             keys => keys.iter().map(key).collect::<Result<_, String>>()?,
@@ -180,7 +182,7 @@ impl Ordered {
         }
     }
 
-    /// Approximate memory, with that of its place in a collection.
+    /// The approximate memory, including the row's slot in a collection.
     pub fn bytes(&self) -> usize {
         let keys = self
             .keys
@@ -276,8 +278,8 @@ impl PartialOrd for Key {
     }
 }
 
-/// Passes on the rows of one millisecond, which `pop` gives in the order of their positions, in the
-/// order of their exact times.
+/// Emits the rows of one millisecond in the order of their exact times. `pop` supplies them in the
+/// order of their positions.
 #[inline]
 pub(in crate::operators) fn by_exact_time<T>(
     node: &Node,

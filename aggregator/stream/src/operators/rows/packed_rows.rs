@@ -15,13 +15,13 @@ pub type Row<'r> = (Position, &'r [u8]);
 
 #[inline]
 pub(in crate::operators) fn put_row(out: &mut Vec<u8>, (position, columns): Row<'_>) {
-    // A buffer that grew field by field would be moved several times for its first row.
+    // Reserve at once, or a new buffer would be reallocated several times for its first row.
     out.reserve(HEAD_BYTES + columns.len());
     position.encode(out);
     put_bytes(out, columns);
 }
 
-/// Ends before a malformed row, so stored bytes must have been checked.
+/// Iterates over packed rows. It stops silently at a malformed row, so validate stored bytes first.
 pub(in crate::operators) fn rows_in(bytes: &[u8]) -> impl Iterator<Item = Row<'_>> {
     let mut reader = Reader::new("packed rows", bytes);
     std::iter::from_fn(move || {

@@ -1,5 +1,5 @@
-//! Reads the state of a step's rows into the processor's cache, with overlapping cache misses, and
-//! hints at the part of it that is on disk.
+//! Prefetches the state of a step's rows into the CPU cache, overlapping the cache misses, and
+//! requests read-ahead for the part of it that is on disk.
 
 use streamgauge_common::testing::Knob;
 use streamgauge_physical_plan::events::KeyColumns;
@@ -10,18 +10,18 @@ use crate::operators::context::Context;
 use crate::operators::executor::{Executor, STEP_ROWS};
 use crate::state::store::{AnyStore, Cell, Store};
 
-/// The cells of fewer keys stay in the cache anyway.
+/// The fewest keys for which to prefetch. The cells of fewer keys stay in the CPU cache anyway.
 pub(in crate::operators) const KEYS_MIN: Knob<usize> = Knob {
     production: 4096,
     test: 2,
 };
-/// Keys with a longer column are not found.
+/// The most bytes of a key column used to prefetch. Keys with a longer column are not prefetched.
 const COLUMN_BYTES_MAX: usize = 128;
 /// The keys of a step's rows are encoded in advance up to this size.
 const KEYS_BYTES_MAX: usize = 256 << 10;
 
 /// Encodes the keys of a step's rows into `bytes`, without decoding their other columns. `columns`
-/// is by side. A row whose key is empty or missing here needs [`take_encoded`].
+/// is indexed by side. A row whose key is empty or missing here needs [`take_encoded`].
 pub(in crate::operators) fn plain_keys<'k>(
     columns: &[KeyColumns],
     inbox: &Changes,
@@ -107,8 +107,8 @@ pub(in crate::operators) fn take_encoded(
     outcome
 }
 
-/// The cells in memory that the first rows of an inbox are likely to need; none unless the key is
-/// made of columns.
+/// Prefetches and returns the in-memory cells that the first rows of an inbox are likely to need.
+/// Returns none unless the key is made of plain columns.
 pub(in crate::operators) fn cells<'s, C: Cell>(
     store: &'s Store<C>,
     key: &[Output],
@@ -152,7 +152,8 @@ pub(super) fn with_column_keys<T>(
     Some(take(&keys))
 }
 
-/// Hints at the cells of the first rows, if the disk is slow enough to compute their keys twice.
+/// Requests read-ahead of the first rows' cells, if the disk is slow enough to justify computing
+/// their keys twice.
 pub(in crate::operators) fn read_ahead<C: Cell>(
     store: &Store<C>,
     node: &Node,

@@ -22,7 +22,8 @@ use crate::operators::executor::{FIRST, FirstResults, STEP_ROWS};
 use crate::operators::operator::{MergeObserved, Report, Reported, Reporter, check_accuracy};
 
 impl Context<'_> {
-    /// Takes the reports of the node: the job's own reporter at the root, or else its parent.
+    /// The reporter for the node's results: the job's own at the root, or else one that feeds the
+    /// parent.
     pub fn results(&mut self) -> &mut dyn Reporter {
         match self.node.parent {
             None => self.reporter,
@@ -73,7 +74,7 @@ impl Context<'_> {
 /// Writes the keys of an aggregation's rows, as JSON objects.
 #[derive(Debug, Default)]
 pub struct RowKeys {
-    /// The window of the last key, and the end of that key from the window's bounds on.
+    /// The window of the last key. `bounds` caches that key's JSON suffix with the window's bounds.
     window: Option<Window>,
     bounds: String,
     key: String,
@@ -149,7 +150,8 @@ impl Reporter for Context<'_> {
         let written = self
             .out
             .try_write(Head::insert(position_of(window)), |out| {
-                // Other rows are upserts, for the node `Latest`.
+                // Prefix the key unless the row is final: such rows are upserts for the node
+                // `Latest`.
                 if let Some(key) = key.filter(|_| aggregate.firing != Firing::Final) {
                     put_bytes(out, key.as_bytes());
                 }

@@ -26,18 +26,18 @@ pub(super) struct Sink {
     has_row_ids: bool,
     /// See [`Tree::rewrite_ms`].
     rewrite_ms: Option<i64>,
-    /// By key.
+    /// The changes not yet written, by record key.
     pending: IndexMap<Vec<u8>, Pending, RandomState>,
     bytes: usize,
 }
 
 #[derive(Debug)]
 struct Pending {
-    /// The value that the topic has, if it has one that was retracted.
+    /// The value in the topic before these changes, if it was retracted.
     before: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     position: Position,
-    /// True if the value is written even if the topic has it.
+    /// True if the value is written even if the topic already has it.
     is_rewritten: bool,
 }
 
@@ -94,7 +94,8 @@ impl Executor for Sink {
             return Ok(());
         }
         let key = key.unwrap_or_default();
-        // A flush between a retraction and its insert would make the revision look like a new row.
+        // Delay the flush between a retraction and its insert, or the revision would look like a
+        // new row.
         let is_replacing = self.has_row_ids
             && self.bytes < 4 * PENDING_BYTES_MAX
             && (head.is_retraction() || self.pending.contains_key(&key));
@@ -110,13 +111,15 @@ impl Executor for Sink {
         });
         pending.is_rewritten |= is_rewrite_due(self.rewrite_ms, head.time(), position.event_time);
         if !head.is_retraction() {
-            // Retention also goes by timestamps, so a rewritten row takes that of its retraction.
+            // Give a rewritten row the time of its retraction, because retention also uses
+            // timestamps.
             if pending.is_rewritten && pending.before.as_ref() == Some(&value) {
                 position.event_time = position.event_time.max(pending.position.event_time);
             }
             (pending.value, pending.position) = (Some(value), position);
         } else if pending.value.as_ref().is_none_or(|newer| *newer == value) {
-            // Under a key that the job declares, the new row may come before the old one goes.
+            // Delete only if no different value is pending: with a declared key, the new row may
+            // arrive before the old one's retraction.
             (pending.value, pending.position) = (None, position);
         } else if self.has_row_ids {
             pending.before.get_or_insert(value);

@@ -2,8 +2,8 @@
 //! to another, so its insert may arrive before its retraction, which must not delete the key then.
 //! (Flink's `SinkUpsertMaterializer` does the same.)
 //!
-//! Under a declared key, several rows may be valid at once. The latest by position is then the
-//! result, so that their arrival does not matter. Each row is kept while it can be retracted.
+//! Under a declared key, several rows may be valid at once. The result is then the latest row by
+//! position, so it does not depend on arrival order. Each row is kept while it can be retracted.
 //!
 //! ```text
 //! key   timers | rows: count, each: position | since signed | columns bytes
@@ -21,16 +21,16 @@ use crate::operators::executor::{Executor, UNSLICED_BYTES_MAX, state_in};
 use crate::operators::rows::changes::Head;
 use crate::state::store::{Cell, Functions, Store, Timers};
 
-/// A key is searched for expired rows at most so often while a row is kept.
+/// The maximum number of times that a key is scanned for expired rows within `kept_ms`.
 const SWEEPS: i64 = 8;
 
 #[derive(Debug)]
 pub(in crate::operators) struct OrderedSink {
     sink: Sink,
     keys: Store<Rows>,
-    /// How long after its time a row can be retracted; `None` for ever.
+    /// How long after its time a row can still be retracted. `None` means no limit.
     kept_ms: Option<i64>,
-    /// False if the row that has arrived last is the result.
+    /// True if a key's result is its latest row by position, false if by arrival order.
     is_by_position: bool,
     /// See [`Tree::has_revised_rows`].
     has_revised_rows: bool,
@@ -47,7 +47,7 @@ struct Rows {
 #[derive(Clone, Debug)]
 struct Row {
     position: Position,
-    /// Its time, or that of the watermark at its arrival if that is later.
+    /// The row's event time, or the watermark at its arrival if that is later.
     since: i64,
     columns: Box<[u8]>,
 }
@@ -59,7 +59,7 @@ enum Effect {
     Own,
     /// The insert replaces this row as the result.
     Hides(Row),
-    /// This row is the result again.
+    /// The retraction makes this earlier row the result again.
     Restores(Row),
 }
 
@@ -107,7 +107,7 @@ impl Executor for OrderedSink {
             loaded.load(&context.node.slots[0], columns);
             sink.take(head, &loaded, context)
         };
-        // The sink gets the retraction of each result, so that it knows what the topic has.
+        // Retract each replaced result, so that the sink can track what the topic contains.
         match effect {
             Effect::None => Ok(()),
             Effect::Own => write(head, row.bytes, context),
@@ -132,7 +132,8 @@ impl Executor for OrderedSink {
         context.is_paused
     }
 
-    /// A key's cell has all its rows down to the floor, and each flush writes it whole.
+    /// Limits state with revised rows: a key's cell holds all its rows down to the floor, and each
+    /// flush rewrites the whole cell.
     fn closed_bytes_max(&self) -> Option<usize> {
         self.has_revised_rows.then_some(UNSLICED_BYTES_MAX)
     }
@@ -141,7 +142,8 @@ impl Executor for OrderedSink {
 }
 
 impl Rows {
-    /// Of rows with equal positions, the one with the least columns is the result.
+    /// The number of rows that sort at or before the given one. Ties on position sort by descending
+    /// columns, so the row with the smallest columns is the result.
     fn count_up_to(&self, position: Position, columns: &[u8]) -> usize {
         let own = (position, Reverse(columns));
         (self.rows).partition_point(|it| (it.position, Reverse(&*it.columns)) <= own)
@@ -172,8 +174,9 @@ impl Rows {
         }
     }
 
-    /// The result is kept as long as any other row, so that none of those is taken for the result.
-    /// With `keeps_final`, so is the latest final row, which may become the result again.
+    /// Drops the rows that have expired at `late_at`. The result is kept as long as any other row,
+    /// so that no other row is mistaken for it. With `keeps_final`, so is the latest final row,
+    /// which may become the result again.
     fn expire(&mut self, late_at: i64, kept_ms: Option<i64>, keeps_final: bool) {
         let is_kept = |row: &Row| row.expiry(kept_ms).is_none_or(|time| time > late_at);
         let first_kept = self.rows.iter().position(is_kept).filter(|_| keeps_final);

@@ -1,11 +1,11 @@
-//! The groups in memory as a cache of those in runs.
+//! Treats the groups in memory as a cache of the groups in sorted runs on disk.
 //!
-//! A group that is due is in the table's list until the next flush, and has a timer in a run from
-//! then on. So the list is no longer than the changed groups, whatever a backlog holds back.
+//! A due group is in the table's `due` list until the next flush, and has a timer in a run after
+//! that. So the list never outgrows the changed groups, even if a backlog delays their results.
 //!
-//! Timers are sorted in the order of a report, and groups by their hashes. In a query, each timer
-//! has a copy of its group, so the report is one scan of the timers. Only a group that is larger
-//! than a block is looked up.
+//! In a run, timers are sorted in emission order, and groups by hash. In an ad hoc query, each
+//! timer holds a copy of its group, so emitting the results is one scan of the timers. Only a group
+//! that is larger than a block needs a lookup.
 //!
 //! ```text
 //! head   groups | bytes | due groups | unreported groups | next serial, each unsigned
@@ -21,22 +21,22 @@ use crate::state::store::{AnyStore, Cache, Cached, Cold, Flush, Stamp, TimerKind
 
 /// The group is in [`Spill::changed`].
 const CHANGED: u8 = 1;
-/// A run has the group.
+/// The group is stored in a run.
 const STORED: u8 = 2;
-/// The group is due according to that run.
+/// The group's stored copy is marked as due.
 const STORED_DUE: u8 = 4;
-/// The group was changed again since the eviction last passed it.
+/// The group has changed again since the eviction's clock hand last passed it.
 const REUSED: u8 = 8;
 
 #[derive(Debug)]
 pub struct Spill {
     cold: Cold,
-    /// By the group's number; 0 if there is none.
+    /// The flags of each group, indexed by group id. 0 for an unused id.
     marks: Vec<u8>,
     /// The groups that the next flush writes.
     changed: Vec<GroupId>,
     changed_bytes: usize,
-    /// The place in `marks` at which the next eviction goes on.
+    /// The clock hand: the index in `marks` at which the next eviction continues.
     hand: usize,
 }
 
@@ -62,7 +62,7 @@ impl Spill {
         self.cold.read_ahead(others);
     }
 
-    /// Notes that a group is about to change, or is new. `bytes` gives its memory.
+    /// Marks a group that is new or about to change for the next flush. `bytes` returns its size.
     #[inline]
     pub fn note_change(&mut self, id: GroupId, bytes: impl FnOnce() -> usize) {
         let mark = self.mark(id);
@@ -138,7 +138,7 @@ impl Table {
         (self.spill.as_ref()).map_or_else(Vec::new, |it| it.changed.clone())
     }
 
-    /// Reads a group that is not in memory.
+    /// Loads a group that is not in memory from the runs. `None` if they do not have it.
     pub fn load(&mut self, name: &[u8]) -> Option<GroupId> {
         let spill = self.spill.as_mut().filter(|it| !it.cold.is_empty())?;
         let (value, total) = (spill.cold.get(name)?, self.groups.load_new());
@@ -159,7 +159,8 @@ impl Table {
         Some(id)
     }
 
-    /// Takes the first due group that has a timer in a run, if its serial is below `listed`.
+    /// Pops the first due group whose timer is in a run, unless its serial is at or above `listed`,
+    /// the first serial in the in-memory list.
     pub(super) fn pop_stored_due(&mut self, listed: Option<u64>) -> Option<Due> {
         loop {
             let cold = &self.spill.as_ref()?.cold;
@@ -167,7 +168,7 @@ impl Table {
             if listed.is_some_and(|serial| serial <= timer.serial) {
                 return None;
             }
-            // A group in memory may have changed since the copy was made.
+            // Prefer the group in memory, which may be newer than the timer's copy.
             let due = if timer.value.is_empty() || self.groups.find(timer.key).is_some() {
                 let name = timer.key.to_vec();
                 let id = self.find(&name).filter(|id| self.is_due(*id));

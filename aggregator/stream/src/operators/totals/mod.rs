@@ -1,7 +1,7 @@
-//! An aggregation of partials without a window or a TTL. Its groups are packed as those of windows
-//! are, and never go.
+//! An aggregation of partials without a window or a TTL. Its groups are packed like those of window
+//! aggregations, and are never removed.
 //!
-//! Its results, their order and its snapshots are those of `aggregate.rs`.
+//! It produces the same results, in the same order, and the same snapshots as `aggregate.rs`.
 
 mod cache;
 mod table;
@@ -28,8 +28,8 @@ use crate::state::store::AnyStore;
 use table::Table;
 use total::Form;
 
-/// A backlog holds back at most so many groups without a result. Holding them saves nothing unless
-/// their keys come again, and those that are evicted meanwhile must be read back.
+/// The maximum number of groups whose first result is deferred during a backlog. Deferring saves
+/// work only if their keys recur, and groups that are evicted meanwhile must be read back.
 const UNREPORTED_MAX: Knob<usize> = Knob {
     production: 1 << 17,
     test: 300,
@@ -42,7 +42,7 @@ pub(super) struct Totals {
     empty: Option<Vec<u8>>,
     /// True if [`UNREPORTED_MAX`] applies.
     has_bounded_hold: bool,
-    /// True from the first result of a report to its last.
+    /// True while a report is in progress, from its first result to its last.
     is_reporting: bool,
     /// Memory that is reused from row to row.
     row: Aggregates,
@@ -78,7 +78,8 @@ impl Totals {
         }
     }
 
-    /// Empties the distinct counts in memory. Passes on each with its group and its position.
+    /// Moves the values out of the distinct counts in memory. Calls `take` for each count, with its
+    /// group and its accumulator index.
     pub fn take_distinct(&mut self, mut take: impl FnMut(&[u8], usize, Tally)) {
         if self
             .groups

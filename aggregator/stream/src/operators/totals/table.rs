@@ -1,5 +1,5 @@
-//! All groups of a total, and which of them are due. Instead of timers, the groups in memory have a
-//! list, which is sorted when a report begins.
+//! The groups of a running total, and which of them are due to be emitted. Due groups in memory are
+//! tracked in a list instead of timers. The list is sorted when a report begins.
 
 use std::cmp::Reverse;
 
@@ -15,49 +15,49 @@ use crate::state::size::{Extent, StateSize};
 use crate::state::store::{AnyStore, Backing, Cache, Cached, Functions};
 use crate::state::unsaved::{Next, Unsaved};
 
-/// The memory of an entry of [`Table::due`].
+/// The size of an entry of [`Table::due`].
 pub(super) const DUE_BYTES: usize = size_of::<(u64, GroupId)>();
 
 #[derive(Debug)]
 pub struct Table {
     pub form: Form,
-    /// Those in memory.
+    /// The groups that are in memory.
     pub groups: Groups<Total>,
     pub counts: Counts,
     /// The due groups that have no timer in a run, each with its serial.
     pub due: Vec<(u64, GroupId)>,
-    /// True if the first of them to report is the last of the list.
+    /// True if `due` is sorted by descending serial, so the next group to emit is last.
     is_sorted: bool,
-    /// Unused once there are runs.
+    /// Tracks changed groups for snapshots. Unused once `spill` is set.
     unsaved: Unsaved,
     pub spill: Option<Spill>,
-    /// True if no row follows the first report.
+    /// True if no more rows arrive after the first report, as in an ad hoc query.
     pub reports_once: bool,
-    /// The name and the state of [`Due::Copied`].
+    /// The name and the state of the group that [`Due::Copied`] refers to.
     pub copied: (Vec<u8>, Total),
-    /// Memory for the items of snapshots.
+    /// A reusable buffer for encoding snapshot items.
     accumulators: Vec<Accumulator>,
 }
 
 /// The next group to report.
 pub enum Due {
     InMemory(GroupId),
-    /// The copy from a timer. The group does not enter the cache.
+    /// The group was decoded from the copy in its timer, and does not enter the cache.
     Copied,
 }
 
-/// Of all groups, in memory or not.
+/// Counters over all groups, both in memory and on disk.
 #[derive(Debug, Default)]
 pub struct Counts {
     pub groups: usize,
     pub bytes: usize,
     pub due: usize,
-    /// The due groups that have had no result.
+    /// The number of due groups that have never emitted a result.
     pub unreported: usize,
     pub next_serial: u64,
 }
 
-/// What the counts need to know of a group.
+/// The properties of a group that affect `Counts`.
 #[derive(Clone, Copy, Default)]
 struct Status {
     serial: u64,
@@ -95,7 +95,7 @@ impl Table {
         self.counts.unreported
     }
 
-    /// Prepares for finding these groups, and returns their hashes.
+    /// Prefetches the named groups for the lookups that follow, and returns their hashes.
     pub(super) fn prefetch<'n>(
         &self,
         names: impl Iterator<Item = &'n [u8]> + Clone,
@@ -114,7 +114,7 @@ impl Table {
         hashes
     }
 
-    /// Reads the group from a run if it is not in memory.
+    /// Looks up a group by name, and loads it from a run if it is not in memory.
     pub fn find(&mut self, name: &[u8]) -> Option<GroupId> {
         self.find_hashed(self.groups.hash(name), name)
     }
@@ -166,7 +166,8 @@ impl Table {
         self.count(id, before, after);
     }
 
-    /// Like [`Table::change`]. After its last report, a group that a run has is not written again.
+    /// Emits a due group through `report`, like [`Table::change`]. With `reports_once`, a group
+    /// that is already stored in a run is not written again.
     #[inline]
     pub(super) fn report(&mut self, due: Due, report: impl FnOnce(&[u8], &mut Total, &Form)) {
         let has_changed = |id| self.spill.as_ref().is_some_and(|it| it.has_changed(id));
@@ -290,7 +291,7 @@ impl AnyStore<Functions> for Table {
 
     fn finish_restore(&mut self) {
         self.unsaved.set_saved();
-        // A group may have been due in several snapshots, and not in the last.
+        // Deduplicate and filter `due`: a group may be due in several snapshots, but not the last.
         let mut due = std::mem::take(&mut self.due);
         due.sort_unstable_by_key(|it| Reverse(it.0));
         due.dedup();

@@ -22,17 +22,17 @@ use crate::state::store::Timers;
 
 #[derive(Debug, Default)]
 pub struct Total {
-    /// Groups are reported in this order, which is that of their first rows.
+    /// The group's sequence number, in order of first rows. Groups are emitted in this order.
     pub serial: u64,
-    /// The time of its result, unless the aggregates have it.
+    /// The time of the group's result. 0 if the last aggregate holds that time instead.
     pub latest: i64,
     pub reported: Reported,
-    /// True if it has changed since its last report.
+    /// True if the group has changed since it was last emitted.
     pub is_due: bool,
     pub aggregates: Aggregates,
 }
 
-/// What all groups have in common.
+/// The state layout that all groups share.
 #[derive(Debug)]
 pub struct Form {
     pub layout: RowLayout,
@@ -42,7 +42,7 @@ pub struct Form {
 }
 
 impl Form {
-    /// The value of [`Total::latest`] for a time.
+    /// The value to store in [`Total::latest`] for `time`: 0 if an aggregate holds the time.
     pub fn kept_time(&self, time: i64) -> i64 {
         if self.has_timestamps { 0 } else { time }
     }
@@ -57,7 +57,7 @@ impl Form {
     }
 }
 
-/// The timers of a group, as `aggregate.rs` has them.
+/// The timers that `aggregate.rs` would set for a group.
 pub(super) fn timers(is_due: bool) -> Timers {
     Timers {
         deadline: is_due.then_some(CHANGED),
@@ -66,14 +66,14 @@ pub(super) fn timers(is_due: bool) -> Timers {
 }
 
 impl Total {
-    /// Appends the value in a run. `bytes` is the memory that the state size counts for the group.
+    /// Encodes the group as a value in a run. `bytes` is what it contributes to the state size.
     pub fn encode(&self, form: &Form, bytes: usize, out: &mut Vec<u8>) {
         put_unsigned(out, bytes as u64);
         self.put_head(out);
         self.aggregates.encode(&form.layout, out);
     }
 
-    /// Becomes the group that [`Total::encode`] wrote, and returns its counted memory.
+    /// Overwrites `self` with what [`Total::encode`] wrote, and returns the stored `bytes`.
     pub fn decode_from(&mut self, form: &Form, value: &[u8]) -> Result<usize, CodecError> {
         let mut reader = Reader::new("stored total", value);
         let bytes = reader.unsigned()? as usize;
@@ -83,7 +83,7 @@ impl Total {
         Ok(bytes)
     }
 
-    /// The item in a snapshot. `memory` takes the accumulators meanwhile.
+    /// Encodes the group as a snapshot item. `memory` is scratch space for the accumulators.
     pub fn item(&mut self, name: &[u8], form: &Form, memory: &mut Vec<Accumulator>) -> Vec<u8> {
         let (mut item, latest) = (Vec::with_capacity(96), self.latest);
         let time = (self.aggregates).lend(&form.layout, memory, |it| form.time(latest, it));

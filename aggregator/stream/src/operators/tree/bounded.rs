@@ -1,4 +1,4 @@
-//! The tree of a query that ends; see [`crate::operators::operator::Operator::defer_to_end`].
+//! Runs a tree for a bounded query; see [`crate::operators::operator::Operator::defer_to_end`].
 //!
 //! ```text
 //! name of a distinct count   node unsigned | accumulator unsigned | group
@@ -68,9 +68,10 @@ impl TreeOperator {
     }
 }
 
-/// A stage that keeps less than the node's usual one, because no row is taken back.
+/// An executor with less state than the node's usual one, for input without retractions. `None` if
+/// the node has no such variant.
 fn without_retractions(node: &Node) -> Option<Box<dyn Executor>> {
-    // Other functions may order the rows of equal position differently.
+    // Only replace these functions. Others may order rows of equal position differently.
     let is_plain = |it: &_| matches!(it, Count | CountDistinct | Sum | Avg | Min | Max);
     let takes_retractions = false;
     Some(match &node.kind {
@@ -94,7 +95,7 @@ fn without_retractions(node: &Node) -> Option<Box<dyn Executor>> {
     })
 }
 
-/// Replaces the node `Latest` where each key comes once, and so keeps no rows.
+/// A stateless replacement for `Latest` where each key occurs once. It only strips the key.
 #[derive(Debug)]
 struct WithoutKey;
 

@@ -1,5 +1,5 @@
-//! Takes what combine has joined: passes its joined events through the nodes whose work it has
-//! done, and counts their rows as these nodes would have.
+//! Handles broadcast joins that combine has already done: passes the joined events through the
+//! nodes that it replaced, and counts their rows as those nodes would have.
 
 use streamgauge_aggregates::partial::Event;
 use streamgauge_common::codec::{CodecError, Reader};
@@ -9,7 +9,8 @@ use super::TreeOperator;
 use crate::operators::operator::{Added, Reporter};
 
 impl TreeOperator {
-    /// Tells the lookups how far combine may have done their work. Call this after each report.
+    /// Notifies the lookup nodes that combine may have joined rows up to the watermark without
+    /// them. Call this after each report.
     pub(super) fn note_joined_rows(&mut self) {
         if std::mem::take(&mut self.has_joined_rows) || !self.is_first_task {
             for at in self.tree.broadcasts.iter().flat_map(|way| &way.steps) {
@@ -18,7 +19,8 @@ impl TreeOperator {
         }
     }
 
-    /// Takes an event of [`streamgauge_physical_plan::tree::BROADCAST_COUNTS`].
+    /// Adds the counts in a [`streamgauge_physical_plan::tree::BROADCAST_COUNTS`] event to the
+    /// lookup and node statistics.
     pub(super) fn add_broadcast_counts(
         &mut self,
         event: &Event<'_>,

@@ -1,5 +1,5 @@
-//! Gives the stored rows of a join or a queue the columns that a changed total reads. A column that
-//! is new is NULL.
+//! Converts the stored rows of a join or a queue to the columns that a changed running total reads.
+//! New columns are NULL.
 
 use streamgauge_aggregates::accumulator::Position;
 use streamgauge_common::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned};
@@ -9,7 +9,7 @@ use streamgauge_physical_plan::tree::{ColumnMap, Edge, JOINED_EVENT, Kind, Tree}
 use crate::operators::rows::order::Ordered;
 use crate::state::store::{Timers, put_time, read_time};
 
-/// The change of one node. A map is `None` if those rows stay as they are.
+/// The column changes of one node. A map is `None` if its rows need no conversion.
 #[derive(Debug)]
 pub(super) enum ColumnChange {
     Join([Option<ColumnMap>; 2]),
@@ -20,7 +20,7 @@ pub(super) enum ColumnChange {
 }
 
 impl ColumnChange {
-    /// `None` if the items of the node stay as they are.
+    /// Compares node `before` of `old` with `node` of `new`. `None` if no conversion is needed.
     pub fn of(old: &Tree, new: &Tree, (before, node): (usize, usize)) -> Option<ColumnChange> {
         let map = |side| new.column_map(Edge { node, side }, old, Edge { node: before, side });
         let change = match &new.nodes[node].kind {
@@ -41,7 +41,7 @@ impl ColumnChange {
         }
     }
 
-    /// The item of a cell, after its owner, with the new columns.
+    /// Rewrites a cell's snapshot item, given without its owner byte, with the new columns.
     pub fn apply(&self, item: &[u8]) -> Result<Vec<u8>, CodecError> {
         let (mut reader, mut out) = (Reader::new("item of a tree", item), Vec::new());
         put_bytes(&mut out, reader.bytes()?);

@@ -1,5 +1,5 @@
-//! Turns the snapshot items of one tree into those of a tree that [continues](Tree::continue_from)
-//! it. It works on their bytes, whose format is fixed, so it serves each form of an operator.
+//! Converts the snapshot items of one tree for a tree that [continues](Tree::continue_from) it. It
+//! works on the items' fixed byte format, so it applies to every implementation of an operator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use crate::operators::executor::State;
 use crate::operators::rank::REWRITTEN;
 use crate::state::store::{Timers, put_time, read_time};
 
-/// Where event time stands at the change.
+/// The job's event time progress at the moment when its tree is replaced.
 #[derive(Debug, Clone, Copy)]
 pub struct Times {
     pub late_at: i64,
-    /// The time of a key that has none of its own.
+    /// The time assumed for a key whose state stores no time.
     pub latest: i64,
-    /// A key of a first-row deduplication may have had records up to this time that merge lacks.
+    /// Combine may have dropped duplicates of a first-row deduplication's key up to this time.
     pub duplicates_to: i64,
 }
 
@@ -34,15 +34,15 @@ pub struct Times {
 pub struct Converter {
     old: Arc<Tree>,
     new: Arc<Tree>,
-    /// By the owner of an old item. `None` if its state is no longer needed.
+    /// The new owner, indexed by an old item's owner byte. `None` if its state is discarded.
     owners: Vec<Option<Owner>>,
-    /// By the old node.
+    /// The column conversions, keyed by the node's index in the old tree.
     column_changes: BTreeMap<usize, ColumnChange>,
     /// See [`Tree::predecessors`].
     predecessors: Vec<Option<usize>>,
     has_new_columns: bool,
-    /// Bounds the time of a group. A lone total has stored record timestamps, which may be far
-    /// ahead of the event time that its TTL goes by.
+    /// The upper bound on a group's time. A lone aggregate has stored record timestamps, which may
+    /// be far ahead of the event time on which its TTL is based.
     latest_max: i64,
     times: Times,
 }
@@ -55,7 +55,7 @@ struct Owner {
 }
 
 impl TreeOperator {
-    /// The node of each owner of items; see [`Owner::nodes`].
+    /// The node index for each owner number of snapshot items; see [`Owner::nodes`].
     fn owners(&self) -> Vec<Option<usize>> {
         let stages = self.executors.iter().enumerate();
         let nodes = stages.filter(|(_, executor)| !matches!(executor.state(), State::None));
@@ -103,12 +103,12 @@ impl Converter {
         }
     }
 
-    /// True if all rows of the running total are written again.
+    /// True if the result columns change, so all rows of the running total are emitted again.
     pub fn has_new_columns(&self) -> bool {
         self.has_new_columns
     }
 
-    /// Appends the item that takes the place of an old one, if any does.
+    /// Appends the converted form of an old item to `out`, unless its state is discarded.
     pub fn convert(&self, item: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError> {
         let changed: Vec<u8>;
         let mut reader = Reader::new("item of a tree", item);
@@ -148,7 +148,7 @@ impl Converter {
         Some([&[EXPIRED_TO][..], &time.to_le_bytes()].concat())
     }
 
-    /// Converts the beginning of an item. The rest stays as it is.
+    /// Converts the leading fields of a cell's item. The caller copies the rest unchanged.
     fn convert_cell(
         &self,
         (old, new): (usize, usize),
@@ -211,7 +211,8 @@ impl Converter {
         Ok(())
     }
 
-    /// `total` has the old and the new aggregation, if they are the running total.
+    /// Converts the state of an aggregation's group. `total` is the old and the new aggregation if
+    /// the node is the running total.
     fn convert_group(
         &self,
         total: Option<(&Aggregate, &Aggregate)>,

@@ -1,5 +1,5 @@
-//! Says by which time the state of each node expires in a job with a floor, and how much of that
-//! state counts towards limits.
+//! Decides when the state of each node expires in a job with a floor, and how much of that state
+//! counts towards limits.
 
 use streamgauge_logical_plan::logical::{Firing, JoinBound};
 use streamgauge_physical_plan::tree::{Kind, Node, Tree};
@@ -13,11 +13,12 @@ use crate::state::store::{AnyStore, Functions};
 pub enum Expiry {
     /// The node has no store that expires, or the job has no floor.
     None,
-    /// The node's TTL decides which results there are, so it must not wait for the floor.
+    /// State expires by the watermark, not the floor, because the node's TTL affects its results.
     Watermark,
-    /// The cells stay down to the floor. Without one, each would stay for so many milliseconds.
+    /// Cells are kept down to the floor. The value is a cell's lifetime in ms without a floor.
     Floor(i64),
-    /// The replaced versions of a table stay down to the floor. They count, like its current rows.
+    /// A table's replaced versions are kept down to the floor. They count towards limits, like its
+    /// current rows.
     Table,
 }
 
@@ -65,7 +66,7 @@ impl Expiry {
 }
 
 impl TreeOperator {
-    /// The clock of a report for one node.
+    /// Adjusts a report's clock for one node, whose state may expire by the watermark.
     pub(super) fn clock_of(&self, node: usize, clock: Clock) -> Clock {
         match self.expiries.get(node) {
             Some(Expiry::Watermark) => Clock {
@@ -77,7 +78,8 @@ impl TreeOperator {
         }
     }
 
-    /// The stores that keep cells down to the floor. A table has no share.
+    /// The stores that keep cells down to the floor, each with the share of it that is exempt from
+    /// limits. The share is `None` for a table.
     fn closed_stores(
         &self,
     ) -> impl Iterator<Item = (&dyn Executor, &dyn AnyStore<Functions>, Option<ClosedShare>)> {
@@ -107,7 +109,7 @@ impl TreeOperator {
         }))
     }
 
-    /// The cells and the bytes of the stores that count towards no limit.
+    /// The number of cells and bytes in the stores that are exempt from state limits.
     pub(in crate::operators) fn uncounted(&self) -> (usize, usize) {
         let stores = self.closed_stores();
         let shares = stores.filter_map(|(_, store, share)| Some((share?, store.cached())));
@@ -120,7 +122,7 @@ impl TreeOperator {
     }
 
     pub(super) fn closed_state_of_stores(&self) -> impl Iterator<Item = ClosedState> {
-        // A table without replaced versions has nothing that the floor could free.
+        // Skip stores in which the floor can free nothing, like a table without replaced versions.
         let stores = self.closed_stores().filter(|it| it.1.expiry().is_some());
         stores.map(|(executor, store, share)| {
             let whole = store.as_closed();

@@ -1,9 +1,10 @@
 //! The operator of a [tree](streamgauge_physical_plan::tree): passes batches of rows from the scans
 //! to the root.
 //!
-//! Events wait in the inbox of their first node until the merger asks for a report. Then each node,
-//! after its inputs, takes its rows by the watermark of the last report, and emits what is due at
-//! the new one. A large inbox is emptied first, which bounds the rows between the nodes.
+//! Events wait in the inbox of their first node until the merger requests a report. Then each node,
+//! after its inputs, processes its rows against the previous report's watermark, and emits what is
+//! due at the new one. A large inbox is drained first, which bounds the rows buffered between
+//! nodes.
 //!
 //! The order of the steps depends on the rows alone, and not on where a report pauses. So a replay
 //! gives the same results in the same order.
@@ -49,36 +50,39 @@ use expiry::Expiry;
 #[derive(Debug)]
 pub struct TreeOperator {
     tree: Arc<Tree>,
-    /// One for each node.
+    /// The executor of each node.
     executors: Vec<Box<dyn Executor>>,
-    /// One for each scan with ordered changes. It does the work of the scan's node `Latest`, or
-    /// feeds the table of a lookup.
+    /// The table of each scan with ordered changes. It replaces the scan's `Latest` node, or feeds
+    /// the table of a lookup.
     tables: Vec<Option<ChangeTable>>,
-    /// The queue in front of each node whose rows are put in order first.
+    /// For each node whose input must be sorted first: the queue that sorts it.
     reorders: Vec<Option<ReorderQueue>>,
-    /// One for each node, and an unused one for the root. All are empty between two reports.
+    /// The pending input of each node, plus an unused inbox for the root's output. All are empty
+    /// between two reports.
     inboxes: Vec<Changes>,
-    /// One for each node. `None` if its condition counts as the job's `having`.
+    /// How many rows each node's condition has kept and dropped. `None` if the condition counts as
+    /// the job's `having`.
     passages: Vec<Option<Passage>>,
-    /// One for each node.
+    /// How each node handles rows that combine has already joined.
     bypasses: Vec<Bypass>,
     /// The earliest time of the rows since the last report, for totals that open without input.
     first_time: Option<i64>,
-    /// The nodes before this one are done with the report that is being made.
+    /// The number of leading nodes that have finished the current report.
     done: usize,
-    /// True if the job's `emit` says when continuous aggregates emit.
+    /// True if continuous aggregates emit at the interval in the job's `emit`.
     is_paced: bool,
     /// See [`Plan::keeps_closed_windows`].
     keeps_closed: bool,
-    /// One for each node.
+    /// When the state of each node expires.
     expiries: Vec<Expiry>,
-    /// The watermark of the report that is being made, and that of the last complete one.
+    /// The watermarks of the current report and of the last complete one.
     watermark: i64,
     reported_watermark: i64,
-    /// True if combine may have joined records since the last report. It tells only the first task.
+    /// True if combine has reported joined records since the last report. It reports them only to
+    /// the first task.
     has_joined_rows: bool,
     is_first_task: bool,
-    /// See [`Operator::set_backlog`]. Each batch sets it, so it is in no snapshot.
+    /// See [`Operator::set_backlog`]. It is not saved in snapshots, because each batch sets it.
     is_backlog: bool,
     /// The nodes that emit only at the end; see [`Operator::defer_to_end`].
     deferred: Vec<usize>,
@@ -90,13 +94,13 @@ pub struct TreeOperator {
     duplicates_to: i64,
     /// The first item of the snapshot that is being written.
     head: Option<Vec<u8>>,
-    /// If a step has [paused](Context::is_paused): how often its node had fired.
+    /// If a step has [paused](Context::is_paused): how many times its node had fired in that step.
     paused: Option<usize>,
     backing: Option<Backing>,
 }
 
 impl TreeOperator {
-    /// If the job has a layout, this runs the share of one internal partition.
+    /// Creates the executors. If the job has stages, they run only the share of `partition`.
     pub fn new(tree: &Arc<Tree>, job: &Plan, partition: i32) -> TreeOperator {
         let is_paced = matches!(job.emission, Emission::Every(_));
         let gather = job.stages.as_ref().and_then(|stages| stages.gather);
@@ -219,7 +223,7 @@ impl TreeOperator {
         }
     }
 
-    /// Returns false if nothing was left to do.
+    /// Runs one step: feeds a node its inbox, or fires it. Returns false if no work was left.
     fn step(&mut self, clock: Clock, reporter: &mut dyn Reporter) -> bool {
         let (tree, count) = (&*self.tree, self.executors.len());
         let crowded = self.inboxes[..count]
@@ -249,8 +253,9 @@ impl TreeOperator {
         out.turn_to(node.parent.map_or(0, |edge| edge.side));
         let mut context = Context::new(tree, node, clock, out, reporter);
         context.first_results = first_results.unwrap_or(FirstResults::Upserts);
-        // A total opens before its first row where it would hold back the rows of other inputs, or
-        // where it has seen all of its only input. The job's last aggregation has no passage.
+        // Open a total before its first row if it would otherwise hold back the rows of other
+        // inputs, or if it has read all of its only input. `passages[at]` is `None` for the job's
+        // last aggregation.
         let opens_early = match &tree.scans[..] {
             [scan] => !scan.waits,
             _ => self.passages[at].is_some(),
@@ -290,7 +295,7 @@ impl TreeOperator {
                 self.paused = Some(fired);
                 break;
             }
-            // Only the root writes results, and no node follows it.
+            // Only the root writes results, so only it must stop when the reporter is full.
             let is_root_full = node.parent.is_none() && context.reporter.is_full(0);
             if context.is_full() || is_root_full {
                 break;

@@ -1,7 +1,7 @@
-//! The tree as the merger sees it.
+//! Implements `Operator`, the interface that the merger calls, for a tree.
 //!
-//! Each item of a snapshot begins with a byte that says whose it is: the number of a node among
-//! those with state, or [`HEAD`]. Nodes without state do not count, so that a later version may
+//! Each snapshot item begins with a byte that identifies its owner: the index of a node among the
+//! stateful nodes, or [`HEAD`]. Stateless nodes are not numbered, so that a later version may
 //! project differently. The tables of changes follow the nodes, and the queues that reorder rows
 //! come last.
 
@@ -30,14 +30,14 @@ use crate::state::pane_spill::PaneSpill;
 use crate::state::size::{ClosedState, Extent, StateSize};
 use crate::state::store::{AnyStore, Backing, Cache, Cached, put_item, put_items};
 
-/// The item with the state that belongs to no node.
+/// The owner byte of the snapshot item with the state that belongs to no node.
 pub(in crate::operators) const HEAD: u8 = 255;
-/// The item with [`TreeOperator::expired_to`], if that is set.
+/// The owner byte of the item that stores [`TreeOperator::expired_to`], if that is set.
 pub(super) const EXPIRED_TO: u8 = 254;
-/// The same for [`Operator::duplicates_to`].
+/// The owner byte of the item that stores [`Operator::duplicates_to`].
 pub(super) const DUPLICATES_TO: u8 = 253;
 
-/// The usual memory of a row in a queue.
+/// The typical size of a row in a queue.
 const QUEUED_ROW_BYTES: usize = 256;
 
 impl TreeOperator {
@@ -66,7 +66,7 @@ impl TreeOperator {
         all.chain(tables).chain(queues)
     }
 
-    /// Adds the event of a scan that has a view.
+    /// Adds an event of a scan with a `view` to its lookup's table, as new row versions.
     fn add_versions(
         &mut self,
         event: &Event<'_>,
@@ -171,7 +171,7 @@ impl TreeOperator {
         Ok(())
     }
 
-    /// The node that takes a partial, and the partial without its tag.
+    /// Strips the tag from a partial. Returns the index of the tagged node, and the partial.
     fn untagged<'r>(&self, row: &RowBytes<'r>) -> Result<(usize, RowBytes<'r>), CodecError> {
         if self.tree.tagged.is_empty() {
             return Ok((0, *row));
@@ -223,7 +223,8 @@ impl Operator for TreeOperator {
                     retracted_at: row.retracted_at,
                     side: row.side,
                 };
-                // A pattern takes the rows in its queue to be on time.
+                // Only enqueue on-time inserts directly: a pattern assumes its queue has no late
+                // rows.
                 let is_ahead = head.time() > self.late_at && !head.is_retraction();
                 let inbox = &mut self.inboxes[row.node];
                 let is_next = inbox.is_empty() && self.reorders[row.node].is_none();
@@ -376,7 +377,7 @@ impl Operator for TreeOperator {
                 ..Head::insert(position)
             };
             let executor = &mut self.executors[scan.parent.node];
-            // Skipping the inbox changes the order of the steps.
+            // Legacy plans always use the inbox, since skipping it changes the order of the steps.
             let is_reordered = self.reorders[scan.parent.node].is_some();
             if self.tree.has_legacy_planner
                 || is_reordered
@@ -405,13 +406,13 @@ impl Operator for TreeOperator {
             and_open: due.and_open,
             holds_back: (self.is_backlog || self.is_paced && !due.and_open) && !has_ended(late_at),
         };
-        // Combine sends the end more than once.
+        // Open empty totals only at the first end of input. Combine sends the end more than once.
         if clock.has_ended() && !has_ended(self.late_at) {
             self.first_time.get_or_insert(0);
         }
         let mut steps = 0;
         while self.go_on_truncating(reporter) || self.step(clock, reporter) {
-            // A step takes about as long as a few dozen results.
+            // Count the step towards the reporter's limit: it takes as long as a few dozen results.
             steps += STEP_ROWS / 16;
             let needs_room = self.backing.as_ref().is_some_and(Backing::is_portion_over);
             let must_pause = needs_room || self.paused.is_some();
@@ -444,7 +445,8 @@ impl Operator for TreeOperator {
                 {
                     return true;
                 }
-                // Beyond the watermark, such state is either gone or no longer counts.
+                // Compare such state with `over_at`: behind the watermark, it has either expired or
+                // no longer counts towards limits.
                 let late_at = match expiry {
                     Expiry::Watermark | Expiry::Floor(_) => over_at,
                     Expiry::None | Expiry::Table => late_at,
@@ -470,7 +472,7 @@ impl Operator for TreeOperator {
             .iter()
             .zip(&self.executors)
             .filter_map(|(node, executor)| {
-                // The clock has no say in the others.
+                // The broker's clock can only make per-window nodes due.
                 let time = match executor.state() {
                     _ if executor.firing() != Firing::PerWindow => None,
                     State::None => None,
@@ -489,7 +491,7 @@ impl Operator for TreeOperator {
             .iter()
             .zip(&self.executors)
             .zip(&self.expiries);
-        // No watermark frees what is kept down to the floor.
+        // Skip state that is kept down to the floor, since no watermark frees it.
         let all = all.filter(|(_, expiry)| matches!(expiry, Expiry::None | Expiry::Watermark));
         let times = all.filter_map(|((node, executor), _)| {
             let is_final = executor.firing() == Firing::Final;
@@ -508,7 +510,7 @@ impl Operator for TreeOperator {
     }
 
     fn open_panes(&self) -> Vec<Window> {
-        // Combine goes by `next_due` instead.
+        // For a tree, combine uses `next_due` instead of open panes.
         Vec::new()
     }
 
@@ -568,7 +570,7 @@ impl Operator for TreeOperator {
                 return None;
             };
             let (keys, ttl_ms) = match node.kind {
-                // Rows that wait for the watermark are the keys of the operator above.
+                // Count rows that wait for the watermark as keys of the downstream operator.
                 Kind::Sort(_) => (
                     store.size().bytes / QUEUED_ROW_BYTES,
                     self.tree.times_to_live_ms().max()?,

@@ -8,7 +8,8 @@ use crate::operators::executor::{INBOX_BYTES, STEP_ROWS};
 use crate::operators::operator::{Operator, Reporter};
 
 impl TreeOperator {
-    /// Goes on with a truncation. Returns false if there is none, or its inbox has enough rows.
+    /// Runs the next portion of a truncation. Returns false if none is in progress, or if its
+    /// destination inbox is full.
     pub(super) fn go_on_truncating(&mut self, reporter: &mut dyn Reporter) -> bool {
         let has_room = |scan| match destination(&self.tree, scan) {
             Destination::Inbox(at) => {

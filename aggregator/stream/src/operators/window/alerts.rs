@@ -1,7 +1,7 @@
-//! Windows of which alert rules are evaluated, instead of a result being written.
+//! Window state that evaluates alert rules instead of writing results.
 //!
-//! A group keeps its latest result in each window until the window is over. Its evaluator then gets
-//! it; see [`streamgauge_physical_plan::alert`].
+//! A group keeps its latest result for each window until the window is over, and then passes it to
+//! its evaluator; see [`streamgauge_physical_plan::alert`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,13 +23,13 @@ pub(crate) struct AlertsOfGroup {
     /// The results to be evaluated. Each is the only accumulator of a row.
     results: BTreeMap<Window, Aggregates>,
     evaluator: RuleEvaluator,
-    /// Set if the group is evaluated in its own time.
+    /// Delays evaluation for a slow sender. Set if each group is evaluated in its own time.
     timing: Option<Box<Timing>>,
     /// The group's next window is evaluated when this one is over.
     next: Option<Window>,
     /// True from the arrival of an early result until the end of its batch.
     has_early_result: bool,
-    /// Of the results.
+    /// The heap size of `results`.
     bytes: usize,
 }
 
@@ -55,7 +55,8 @@ impl AlertsOfGroup {
         });
     }
 
-    /// The result in a window as JSON, and whether it lacks rows. `take_row` gets each of several.
+    /// Returns a window's result as JSON, and whether rows are missing from it. If the result is a
+    /// list of rows, also calls `take_row` for each.
     fn result(
         &mut self,
         window: Window,
@@ -71,12 +72,12 @@ impl AlertsOfGroup {
                 }
                 match accumulators.first().map(Accumulator::value) {
                     Some(Value::String(json) | Value::List(json)) => Some(json.into_owned()),
-                    // A result that was taken back is NULL.
+                    // A retracted result is NULL.
                     _ => None,
                 }
             })
         });
-        // An unreadable row stands for those that the list has left out.
+        // Append an unreadable placeholder row for the rows that the list has dropped.
         let latest = latest.map(|json| match json.strip_suffix(']') {
             Some("[") if lacks_rows => r#"["?"]"#.to_owned(),
             Some(rows) if lacks_rows => format!(r#"{rows},"?"]"#),
@@ -85,7 +86,7 @@ impl AlertsOfGroup {
         (latest, lacks_rows)
     }
 
-    /// Evaluates the result of the next window, if that is not over yet.
+    /// Fires the alerts that the next window's early result decides, if that window is still open.
     fn fire_early(&mut self, shared: &Shared<Arc<Rules>>, reporter: &mut GroupReporter<'_>) {
         let rules = &shared.assigner;
         let is_open = self
@@ -107,7 +108,7 @@ impl AlertsOfGroup {
         }
     }
 
-    /// Evaluates the next window, unless it has to wait.
+    /// Evaluates the rules for the next window, unless `timing` delays it.
     fn evaluate(&mut self, shared: &Shared<Arc<Rules>>, reporter: &mut GroupReporter<'_>) {
         let (rules, group) = (&shared.assigner, reporter.group);
         let Some(target @ Target { window, .. }) = self.target(rules) else {
@@ -115,7 +116,7 @@ impl AlertsOfGroup {
         };
         let (mut emitted, has_events) = (Vec::new(), rules.has_events());
         let (latest, lacks_rows) = self.result(window, reporter, |time_ms, row| {
-            // The evaluator counts the failures.
+            // Ignore errors here, since the evaluator counts them.
             let _ = has_events && rules.detect(group, (time_ms, row), &mut emitted);
         });
         if let Some((timing, times)) = self.timing.as_mut().zip(shared.times) {
@@ -197,7 +198,7 @@ impl GroupWindows for AlertsOfGroup {
 
     fn next(&self) -> Option<Window> {
         match self.has_early_result {
-            // This one is over at any watermark.
+            // Return a window that is over at any watermark, so the group is due at once.
             true => Window::new(i64::MIN / 2, i64::MIN / 2 + 1),
             false => self.next,
         }
@@ -231,7 +232,7 @@ impl GroupWindows for AlertsOfGroup {
         if rules.has_group_time() {
             return;
         }
-        // Windows with a revised result that waits here are still to be evaluated again.
+        // Do not settle windows with a pending revised result: they will be evaluated again.
         let waiting = self.results.first_key_value();
         let before = waiting.map_or(i64::MAX, |(window, _)| window.start() - 1);
         self.evaluator.settle(rules, late_at.min(before));
@@ -241,7 +242,7 @@ impl GroupWindows for AlertsOfGroup {
         if self.evaluator.has_firing() {
             return Some(i64::MAX);
         }
-        // Without its verdicts, a revision would report the group's past alerts again.
+        // Keep the group's verdicts, or a revision would report its past alerts again.
         let is_kept = rules.has_group_time() && self.evaluator.has_held();
         let kept_ms = if is_kept { rules.forget_after_ms } else { 0 };
         self.evaluator
@@ -292,7 +293,7 @@ impl GroupWindows for AlertsOfGroup {
             self.evaluator
                 .change_rules(rules, later, group, &mut emitted);
         } else {
-            // A new version of the source's job no longer has this group, or these windows.
+            // The source job's new version lacks this group or these windows, so reset the group.
             self.evaluator
                 .change_rules(rules, &rules.without_rules(), group, &mut emitted);
             self.clear();
@@ -303,7 +304,7 @@ impl GroupWindows for AlertsOfGroup {
     }
 
     fn bytes(&self) -> usize {
-        // The memory of a window in a B-tree that is two thirds full.
+        // The size of one window's entry, assuming that the B-tree is two thirds full.
         const WINDOW_BYTES: usize = size_of::<(Window, Aggregates)>() * 3 / 2;
         self.bytes
             + self.results.len() * WINDOW_BYTES

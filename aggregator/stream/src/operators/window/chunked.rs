@@ -12,10 +12,10 @@ const CHUNK_ITEMS_MAX: Knob<usize> = Knob {
     test: 4,
 };
 
-/// Like a `VecDeque`, and exactly one while it is short.
+/// A sequence with an interface like `VecDeque`. While it is short, it is a single `VecDeque`.
 #[derive(Debug)]
 pub(super) struct Chunked<T> {
-    /// There is at least one. None is empty, unless it is the only one.
+    /// At least one chunk. A chunk can be empty only if it is the only one.
     chunks: SmallVec<Chunk<T>, 1>,
 }
 
@@ -112,7 +112,7 @@ impl<T> Chunked<T> {
         Some(item)
     }
 
-    /// The chunk of an index, and the index in it. Indexes past the end are in the last chunk.
+    /// Returns the chunk of an index and the offset in it. Indexes past the end map to the last.
     fn locate(&self, at: usize) -> (usize, usize) {
         let chunk = self.chunks[1..].partition_point(|chunk| chunk.first <= at);
         (chunk, at - self.chunks[chunk].first)

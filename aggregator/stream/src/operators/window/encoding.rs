@@ -1,4 +1,4 @@
-//! How the state of a group is written.
+//! The encoding of a group's window state.
 //!
 //! There are two forms of the same fields:
 //!
@@ -40,7 +40,7 @@ enum Form {
 }
 
 impl Form {
-    /// The time that stands for 0.
+    /// The time relative to which other times are encoded.
     fn origin(self) -> i64 {
         match self {
             Form::Packed { next: Some(next) } => next.start(),
@@ -55,7 +55,7 @@ impl<'w> StateWriter<'w> {
         StateWriter { layout, out, form }
     }
 
-    /// Writes the next window of a group, which the packed form begins with.
+    /// Creates a writer of the packed form, and writes its header: the group's next window.
     #[inline]
     pub fn pack(layout: &'w RowLayout, next: Option<Window>, out: &'w mut Vec<u8>) -> Self {
         put_unsigned(out, next.map_or(0, length));
@@ -66,8 +66,8 @@ impl<'w> StateWriter<'w> {
         StateWriter { layout, out, form }
     }
 
-    /// Says in the packed form whether a group has the shape that most have, so that it can leave
-    /// out what follows from that. Returns true if it may.
+    /// In the packed form, writes a flag for whether the group has the usual shape. Returns true if
+    /// the caller may then omit the fields that this shape implies.
     pub fn abridges(&mut self, is_usual: bool) -> bool {
         let is_packed = matches!(self.form, Form::Packed { .. });
         if is_packed {
@@ -76,7 +76,7 @@ impl<'w> StateWriter<'w> {
         is_packed && is_usual
     }
 
-    /// Where parts with a form of their own are written. They must not be packed.
+    /// The raw output, for fields with their own encoding. Such fields must not be packed.
     pub fn out(&mut self) -> &mut Vec<u8> {
         self.out
     }
@@ -153,7 +153,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
         self.layout
     }
 
-    /// Reads the end of a state. A group with counters is never packed.
+    /// Reads the counters' last readings, which end a state. A group with counters is never packed.
     pub fn last_readings(&mut self) -> Result<LastReadings, CodecError> {
         match self.form {
             Form::Packed { .. } => Ok(LastReadings::default()),
@@ -161,7 +161,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
         }
     }
 
-    /// The group's next window. If the state does not say it, `find` does.
+    /// The group's next window: read from a packed state, or computed by `find` for a saved one.
     pub fn next(&self, find: impl FnOnce() -> Option<Window>) -> Option<Window> {
         match self.form {
             Form::Packed { next } => next,
@@ -169,7 +169,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
         }
     }
 
-    /// The group's next window if [`StateWriter::abridges`] returned true.
+    /// Reads the flag of [`StateWriter::abridges`]. If it is set, returns the group's next window.
     #[inline]
     pub fn abridged(&mut self) -> Result<Option<Window>, CodecError> {
         Ok(match self.form {
@@ -178,7 +178,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
         })
     }
 
-    /// Where parts with a form of their own are read.
+    /// The raw input, for fields with their own encoding.
     pub fn reader(&mut self) -> &mut Reader<'b> {
         self.reader
     }

@@ -56,7 +56,7 @@ impl Executor for WindowExecutor {
         let closed_at = context.clock.closed_at;
         let is_session = self.grouping.windows.is_session();
         if head.time() <= closed_at && is_session && !context.has_legacy_planner {
-            // Only the row's group knows whether it has an open session.
+            // Add the late row on its own: only its group can check for an open session.
             self.fold.flush(&mut *self.windows, closed_at);
             (self.fold).add(&self.grouping, head.time(), head.position, &row.row)?;
             if let Some(window) = self.fold.flush_if_open(&mut *self.windows, closed_at) {
@@ -95,7 +95,7 @@ impl Executor for WindowExecutor {
         self.fold.flush(&mut *self.windows, clock.closed_at);
         let due = clock.due(self.firing);
         let is_done = self.windows.report(due, clock.late_at, context.results());
-        // Closed or spilled panes are being loaded, so the limits on memory must get their turn.
+        // Pause while closed or spilled panes are loaded, so that memory limits can be enforced.
         context.is_paused = self.windows.holds_back_rows() && !context.is_full();
         !is_done
     }

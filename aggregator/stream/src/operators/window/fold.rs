@@ -1,4 +1,4 @@
-//! Folds single records into rows for the job's windows, as combine does with the records of other
+//! Aggregates single records into partial rows for the job's windows, as combine does for other
 //! jobs.
 
 use std::hash::BuildHasher;
@@ -18,31 +18,31 @@ use streamgauge_physical_plan::events::{Grouping, failed_in};
 use crate::operators::operator::{Added, Operator};
 use crate::state::groups::{FETCHED_MAX, Fetched};
 
-/// So many rows are gathered at most before the windows get them.
+/// The number of buffered rows at which they are flushed to the windows.
 const ROWS_MAX: usize = 4096;
-/// Or about so many bytes.
+/// The approximate size of the buffered rows at which they are flushed.
 const BYTES_MAX: usize = 2 << 20;
-/// A run of encoded rows ends at this size.
+/// The encoded size at which a batch of drained rows ends.
 const RUN_BYTES_MAX: usize = 64 << 10;
-/// An empty fold keeps this much memory for keys, and as much for accumulators.
+/// The capacity in bytes that a drained fold keeps for keys, and again for accumulators.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
-/// The rows that the windows do not have yet. A new row needs no allocation of its own.
+/// Partial rows not yet added to the windows. A new row needs no allocation of its own.
 #[derive(Debug, Default)]
 pub(in crate::operators) struct Fold {
-    // The hasher's seed affects only the place in memory.
+    // The random seed affects only the table's memory layout, not the order of the rows.
     hasher: RandomState,
-    /// Positions in `rows`.
+    /// A hash index of `rows`, by key.
     table: HashTable<usize>,
-    /// In the order of their first records.
+    /// The buffered rows, in the order of their first records.
     rows: Vec<Folded>,
     /// The keys of all rows: each is the group and, after it, the start of the pane.
     keys: Vec<u8>,
-    /// The accumulators of all rows, which have the same number of them.
+    /// The accumulators of all rows, concatenated. Every row has the same number of them.
     accumulators: Vec<Accumulator>,
     /// Approximate memory of the rows' keys and accumulators.
     bytes: usize,
-    /// The pane of the last record, which is mostly that of the next one.
+    /// Caches the last record's pane, since the next record is usually in the same one.
     pane: Option<Window>,
     key: Vec<u8>,
     computed: Vec<Value<'static>>,
@@ -54,13 +54,13 @@ struct Folded {
     /// The latest time of its records.
     latest: i64,
     hash: u64,
-    /// In [`Fold::keys`].
+    /// The range of the row's key in [`Fold::keys`].
     key: Range<usize>,
     group_bytes: usize,
 }
 
 impl Fold {
-    /// `time` chooses the pane.
+    /// Aggregates a record into the row of its group and of the pane that contains `time`.
     pub fn add(
         &mut self,
         grouping: &Grouping,
@@ -118,7 +118,7 @@ impl Fold {
         self.rows.len() >= ROWS_MAX || self.bytes >= BYTES_MAX
     }
 
-    /// Hands all rows to the windows that are open at `late_at`.
+    /// Moves all buffered rows into the windows that are open at `late_at`.
     pub fn flush(&mut self, windows: &mut dyn Operator, late_at: i64) {
         self.drain_runs(true, |rows| {
             let late = windows.add_all(rows, late_at);
@@ -139,7 +139,7 @@ impl Fold {
         closed
     }
 
-    /// Takes out all rows. Without windows, a row's pane is the instant of its latest record.
+    /// Drains all rows into `take`. Without windows, a row's pane is its latest record's instant.
     pub fn drain(&mut self, has_windows: bool, mut take: impl FnMut(RowBytes<'_>)) {
         self.drain_runs(has_windows, |rows| rows.iter().copied().for_each(&mut take));
     }

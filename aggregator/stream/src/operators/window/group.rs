@@ -1,4 +1,4 @@
-//! What the operator of a job's windows needs of one group.
+//! The per-group state interface that the window operator is generic over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -20,7 +20,7 @@ use crate::state::groups::{GroupId, Groups, Packable};
 
 /// The state of one group.
 pub trait GroupWindows: Debug + Send {
-    /// Decides which windows there are.
+    /// Defines the windows and assigns rows to them.
     type Assigner: Debug + Send;
 
     /// True if small groups may be packed; see [`crate::state::groups`].
@@ -46,18 +46,18 @@ pub trait GroupWindows: Debug + Send {
     /// Adds a row that is not late. It counts in all windows that are open at `late_at`.
     fn add(&mut self, rules: &Shared<Self::Assigner>, pane: Window, row: Aggregates, late_at: i64);
 
-    /// The time in the abridged state of a group that has only this pane, once a row is added.
-    /// `None` if such a row may do more than change the aggregates. See [`super::shortcut`].
+    /// The time that the abridged state stores after a row is added to a group with only this pane.
+    /// `None` if adding the row may change more than the aggregates. See [`super::shortcut`].
     fn abridged_time(_rules: &Shared<Self::Assigner>, _pane: Window, _late_at: i64) -> Option<i64> {
         None
     }
 
-    /// Rows that add up to those which the group has taken, in the order of time.
+    /// The group's panes with their aggregates, in time order. They cover all rows added so far.
     fn panes(&self) -> impl Iterator<Item = (Window, &Aggregates)> {
         std::iter::empty()
     }
 
-    /// True if a pane is a window, and part of no other.
+    /// True if the pane is a whole window and belongs to no other window.
     fn is_whole_window(_assigner: &Self::Assigner, _pane: Window) -> bool {
         false
     }
@@ -68,8 +68,8 @@ pub trait GroupWindows: Debug + Send {
     /// True if the group has records in [`GroupWindows::next`]. Only empty windows have none.
     fn has_records_in_next(&self) -> bool;
 
-    /// The last open window of which early results are written, if only the latest one of a group
-    /// counts. `over_at` is the time up to which windows are over.
+    /// The last open window that emits early results, if only a group's latest result is kept.
+    /// `over_at` is the time up to which windows are over.
     fn latest_open(assigner: &Self::Assigner, over_at: i64) -> Option<Window>;
 
     /// Reports [`GroupWindows::next`].
@@ -80,7 +80,7 @@ pub trait GroupWindows: Debug + Send {
         reporter: &mut GroupReporter<'_>,
     );
 
-    /// Drops what only windows closed at `late_at` need, and gives it to the archive.
+    /// Moves the state that only windows closed at `late_at` need into the archive.
     fn forget(
         &mut self,
         assigner: &Self::Assigner,
@@ -89,8 +89,8 @@ pub trait GroupWindows: Debug + Send {
         archive: &mut impl Archive,
     );
 
-    /// The time at which the last window closes that holds anything, or else the time at which the
-    /// last readings of counters expire. `None` if the group holds nothing.
+    /// The close time of the last window that has state, or else the expiry time of the counters'
+    /// last readings. `None` if the group has no state.
     fn last_close(&self, assigner: &Self::Assigner) -> Option<i64>;
 
     /// Adds the panes that hold rows and have windows left to report.
@@ -109,15 +109,15 @@ pub trait GroupWindows: Debug + Send {
     /// Adds the group to [`crate::merge::Merger::coverage`].
     fn add_coverage(&self, _assigner: &Self::Assigner, _name: &[u8], _to: &mut Vec<Coverage>) {}
 
-    /// Ends the wait of alert rules for producers.
+    /// Releases the windows whose alert evaluation was held back to wait for producers.
     fn release(&mut self, _assigner: &Self::Assigner) {}
 
-    /// The assigner with other alert rules; `None` if the group has none.
+    /// The assigner for new alert rules. `None` if this kind of group evaluates no rules.
     fn with_rules(_rules: &Arc<Rules>) -> Option<Self::Assigner> {
         None
     }
 
-    /// Goes on under other alert rules than those of `assigner`.
+    /// Switches the group from the alert rules of `assigner` to those of `later`.
     fn change_rules(
         &mut self,
         _assigner: &Self::Assigner,
@@ -126,8 +126,7 @@ pub trait GroupWindows: Debug + Send {
     ) {
     }
 
-    /// Approximate memory, besides the value itself. Takes the same short time however much there
-    /// is.
+    /// The approximate heap size of the state. Runs in constant time.
     fn bytes(&self) -> usize;
 
     /// Writes the state. Equal states give equal bytes.
@@ -177,19 +176,19 @@ impl<G: GroupWindows> Groups<G> {
     }
 }
 
-/// Takes the windows that groups drop.
+/// Receives the closed windows that groups drop.
 pub(crate) trait Archive: Debug + Send {
     const KEEPS: bool;
 
-    /// Takes a pane, a result count or both, by the time at which they end.
+    /// Stores a pane's aggregates, a window's result count or both, keyed by their end time.
     fn append(&mut self, _end: i64, _group: &[u8], _: Option<&Aggregates>, _: Option<Reported>) {}
 
     fn append_session(&mut self, _group: &[u8], _session: &ClosedSession<'_>) {}
 
-    /// Sees a row that counts although windows are closed at `late_at`.
+    /// Called for each row that is accepted, to detect rows that closed windows have missed.
     fn note_row(&mut self, _row: &RowBytes<'_>, _late_at: i64) {}
 
-    /// Reports the closed windows that have missed such rows.
+    /// Reports the closed windows that have missed a row passed to `note_row`.
     fn report_missed(&mut self, _reporter: &mut dyn Reporter) {}
 
     /// See [`crate::operators::operator::Operator::set_watermark`].
@@ -202,7 +201,7 @@ impl Archive for () {
     const KEEPS: bool = false;
 }
 
-/// What all groups of a job have in common.
+/// The settings and state that all groups of a job share.
 #[derive(Debug)]
 pub(crate) struct Shared<A> {
     pub assigner: A,
@@ -215,13 +214,13 @@ pub(crate) struct Shared<A> {
     pub read_from: Option<i64>,
 }
 
-/// Takes the reports of one group.
+/// Emits the results of one group.
 pub(crate) struct GroupReporter<'a> {
     pub reporter: &'a mut dyn Reporter,
     pub layout: &'a RowLayout,
     pub group: &'a [u8],
     pub group_key: &'a str,
-    /// Memory for the accumulators that are reported.
+    /// A reusable buffer for the accumulators that are reported.
     pub accumulators: &'a mut Vec<Accumulator>,
     /// The time up to which windows are over; see
     /// [`Due::over_at`](crate::operators::operator::Due::over_at).
@@ -229,7 +228,7 @@ pub(crate) struct GroupReporter<'a> {
 }
 
 impl GroupReporter<'_> {
-    /// Reports the aggregates of a window, and returns what has then been reported of it.
+    /// Emits the aggregates of a window, and returns the window's updated `Reported` state.
     pub fn report(
         &mut self,
         window: Window,
@@ -267,9 +266,9 @@ impl GroupReporter<'_> {
         }
     }
 
-    /// Takes back the result of a window that there is no longer.
+    /// Retracts the result of a window that no longer exists.
     pub fn retract(&mut self, window: Window) {
-        // If all results of the group have one key, the next one takes its place.
+        // If all results of the group share a key, the next one replaces it without a retraction.
         if !self.reporter.keeps_latest_only() {
             self.reporter.retract(self.group_key, window);
         }
@@ -280,7 +279,8 @@ impl GroupReporter<'_> {
         self.reporter.keeps_latest_only()
     }
 
-    /// [Withholds](Reporter::withhold) the result of a window if a later one is shown.
+    /// [Withholds](Reporter::withhold) a window's result, and returns true, if only the latest
+    /// result is kept and a later window has a visible one.
     pub fn withholds(&mut self, window: Window, reported: &BTreeMap<Window, Reported>) -> bool {
         let mut later = reported.range((Bound::Excluded(window), Bound::Unbounded));
         let is_outdated = self.keeps_latest_only() && later.any(|(_, reported)| reported.is_shown);

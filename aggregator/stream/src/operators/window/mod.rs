@@ -1,7 +1,7 @@
 //! Aggregation by windows: tumbling, hopping and cumulative ones in `panes`, and `sessions`.
 //!
-//! `windows` keeps all groups and knows which are due, for any kind of `group`. `executor` makes a
-//! node of a tree of that. `alerts` and `table_alerts` evaluate rules in place of aggregates.
+//! `windows` keeps all groups and tracks which are due, for any kind of `group`. `executor` wraps
+//! it as a tree node. `alerts` and `table_alerts` evaluate rules in place of aggregates.
 
 pub(crate) mod alerts;
 mod chunked;
@@ -27,7 +27,8 @@ use super::window::panes::{PaneRules, PanesOfGroup};
 use super::window::sessions::{RevisingSessions, SessionEnds, SessionsOfGroup};
 use super::window::windows::Windows;
 
-/// `empty` and `key` of the job apply only to the windows at its root.
+/// Creates the window operator for `windows`. The job's `empty` and `key` settings apply only to
+/// the windows at its root.
 pub(crate) fn windows_operator(
     job: &Plan,
     aggregate: Option<&streamgauge_physical_plan::tree::Aggregate>,

@@ -1,13 +1,13 @@
 //! The groups of a window in the order of their keys.
 //!
-//! There may be millions, and to compare two keys is to wait for memory twice. So the list is
-//! sorted by eight bytes of each key that lie in the list itself: the first in which keys differ.
+//! There may be millions of groups, and comparing two keys costs two cache misses. So each entry
+//! stores inline the first eight bytes in which the keys differ, and the list is sorted by those.
 
 use std::borrow::Cow;
 
 use crate::state::groups::{FETCHED_MAX, GroupId, touch};
 
-/// Keys that are still equal after so many rounds of eight bytes are compared as a whole.
+/// The number of eight-byte sort rounds after which ties are resolved by comparing whole keys.
 const ROUNDS_MAX: usize = 4;
 
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct KeyedGroups {
 #[derive(Debug)]
 struct Entry {
     digits: u64,
-    /// Past the end of the keys if this one is not kept.
+    /// The key's offset in `keys`. Out of bounds if the key is not stored.
     start: usize,
     length: usize,
     id: GroupId,
@@ -31,7 +31,7 @@ impl Entry {
         keys.get(self.start..self.start + self.length)
     }
 
-    /// Unlike [`Entry::key`], this does not read the key.
+    /// The key as bytes. Unlike [`Entry::key`], this does not access the key's memory.
     #[inline]
     fn bytes<'k>(&self, keys: &'k str) -> Option<&'k [u8]> {
         keys.as_bytes().get(self.start..self.start + self.length)
@@ -39,10 +39,10 @@ impl Entry {
 }
 
 impl KeyedGroups {
-    /// Lists groups by key, then by name. A group that comes twice stays once.
+    /// Sorts groups by key, then by name, and removes duplicates.
     ///
-    /// A key has the names of its columns, and can be much larger than its group. Those past
-    /// `keys_bytes_max` are not kept, but written each time that they are needed.
+    /// A key includes its column names, so it can be much larger than the group's name. Keys beyond
+    /// `keys_bytes_max` are not stored, but generated again whenever they are needed.
     pub fn new<N: Ord>(
         ids: impl Iterator<Item = GroupId>,
         count_max: usize,
@@ -56,7 +56,7 @@ impl KeyedGroups {
             if start < keys_bytes_max {
                 write_key(id, &mut keys);
                 length = keys.len() - start;
-                // Doubling could take twice the bound.
+                // Reserve exactly, since doubling the capacity could reach twice `keys_bytes_max`.
                 if keys.capacity() - keys.len() < length && 2 * keys.capacity() > keys_bytes_max {
                     keys.reserve_exact(keys_bytes_max.saturating_sub(keys.len()) + length);
                 }
@@ -83,7 +83,7 @@ impl KeyedGroups {
         KeyedGroups { keys, entries }
     }
 
-    /// The groups from a place in the list on, each with its key if that is kept.
+    /// Iterates over the groups from index `place` on, each with its key if that is stored.
     pub fn iter_from(&self, place: usize) -> impl Iterator<Item = (Option<&str>, GroupId)> {
         let entries = self.entries[place..].iter();
         entries.map(|entry| (entry.key(&self.keys), entry.id))

@@ -1,8 +1,8 @@
 //! Adds a row to a packed group, or reports it for the last time, without unpacking the group.
 //!
-//! With millions of groups, nearly every record is a row of its own. Nearly every group then has a
-//! few numbers in one open tumbling window, and nothing else. The packed states of these groups
-//! begin with the same bytes, which are worked out once for all rows of a batch.
+//! With millions of groups, nearly every record is a separate row, and nearly every group holds
+//! only a few numbers in one open tumbling window. The packed states of these groups share a
+//! prefix, which is computed once for all rows of a batch.
 
 use streamgauge_aggregates::accumulator::aggregates::Aggregates;
 use streamgauge_aggregates::partial::RowBytes;
@@ -14,10 +14,10 @@ use super::group::{GroupWindows, Shared};
 
 #[derive(Debug, Default)]
 pub(super) struct Shortcut {
-    /// The pane and the `late_at` for which `head` holds.
+    /// The pane and the `late_at` for which `head` was computed.
     made_for: Option<(Window, i64)>,
     head: Option<Head>,
-    /// The head's bytes, and then the aggregates of the last group.
+    /// The encoded head, followed by the aggregates of the group that was processed last.
     state: Vec<u8>,
     row: Aggregates,
 }
@@ -31,7 +31,7 @@ struct Head {
 }
 
 impl Shortcut {
-    /// Says whether [`Self::add`] may be tried with rows of this pane.
+    /// Prepares the head for this pane. Returns true if [`Self::add`] may be tried with its rows.
     #[inline]
     pub fn serves<G: GroupWindows>(
         &mut self,
@@ -57,8 +57,8 @@ impl Shortcut {
         self.head.is_some()
     }
 
-    /// The packed state that the row makes of `before`, or of a new group. `None` if the group has
-    /// to be unpacked for that.
+    /// Adds a row to the packed state `before`, or to a new group, and returns the new packed
+    /// state. `None` if the group must be unpacked instead.
     #[inline]
     pub fn add<A>(
         &mut self,
@@ -80,7 +80,7 @@ impl Shortcut {
         Some(&self.state)
     }
 
-    /// The aggregates of a group that has nothing but this window, which it has not reported yet.
+    /// Unpacks a group's aggregates, if its state holds only `window` and that is not yet reported.
     #[inline]
     pub fn only_aggregates<G: GroupWindows>(
         &mut self,
@@ -96,7 +96,8 @@ impl Shortcut {
         Some(&mut self.row)
     }
 
-    /// The time and the aggregates of a state, if it is abridged and has the head's window.
+    /// Returns a state's time and a reader of its aggregates, if it is abridged and has the head's
+    /// window.
     #[inline(always)]
     fn behind_head<'s>(&self, state: &'s [u8], window: Window) -> Option<(i64, Reader<'s>)> {
         let mut reader = Reader::new("packed group", state);

@@ -1,7 +1,7 @@
 //! Alert rules over a table. A group keeps the last change of its row in each tick until the tick
 //! is over, and its current row until that is deleted; see [`RowAlerts`].
 //!
-//! An event without a key is a group too. It is dropped at the end of its tick.
+//! An event without a key forms its own group, which is dropped at the end of its tick.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use super::group::{Archive, GroupReporter, GroupWindows, Shared};
 
 #[derive(Debug, Default)]
 pub(crate) struct AlertsOfRow {
-    /// By tick. Each is the only accumulator of a partial row, and is NULL for a deletion.
+    /// The row's last change in each tick, as a partial with one accumulator. NULL is a deletion.
     changes: BTreeMap<Window, Aggregates>,
-    /// Of the changes.
+    /// The heap size of `changes`.
     bytes: usize,
     alerts: RowAlerts,
 }
@@ -32,7 +32,7 @@ impl AlertsOfRow {
     }
 }
 
-/// The first column in the group of an event.
+/// Reads an event's timestamp from the first column of its group.
 fn timestamp_of(mut group: &[u8]) -> Option<i64> {
     match Value::decode(&mut group).ok()? {
         Value::Int(time_ms) => Some(time_ms),
@@ -98,7 +98,7 @@ impl GroupWindows for AlertsOfRow {
         if let Some(mut change) = self.changes.remove(&tick) {
             self.bytes = self.bytes.saturating_sub(change.heap_bytes());
             if self.changes.is_empty() {
-                // An emptied B-tree keeps its root node, and most rows rest for long.
+                // Free the root node that an emptied B-tree keeps, since most rows rarely change.
                 self.changes = BTreeMap::new();
             }
             change.lend(
@@ -134,7 +134,7 @@ impl GroupWindows for AlertsOfRow {
         self.alerts.row().map(|_| i64::MAX)
     }
 
-    /// Combine passes on every tick after the first of these panes.
+    /// Adds the pane at time 0, because combine forwards every tick after the first open pane.
     fn open_panes(&self, rules: &Arc<Rules>, panes: &mut BTreeSet<Window>) {
         panes.extend(rules.windows.pane_at(0).map(|pane| pane.span));
     }
@@ -154,7 +154,7 @@ impl GroupWindows for AlertsOfRow {
         if rules.has_shape_of(later) {
             self.alerts.change_rules(rules, later, group, &mut emitted);
         } else {
-            // A new version of the source's job no longer has this group.
+            // The source job's new version lacks this group, so reset it.
             let none = rules.without_rules();
             self.alerts.change_rules(rules, &none, group, &mut emitted);
             self.clear();
@@ -163,7 +163,7 @@ impl GroupWindows for AlertsOfRow {
     }
 
     fn bytes(&self) -> usize {
-        // The memory of an entry in a B-tree that is two thirds full.
+        // The size of one entry, assuming that the B-tree is two thirds full.
         const CHANGE_BYTES: usize = size_of::<(Window, Aggregates)>() * 3 / 2;
         self.bytes + self.changes.len() * CHANGE_BYTES + self.alerts.heap_bytes()
     }

@@ -1,11 +1,11 @@
 //! Compaction: merges runs of adjacent ages into one, and drops what they have replaced or deleted.
 //!
-//! The policy is size-tiered. A run is merged with all newer ones once these are at least three,
-//! and together two and a half times as large. So an entry is rewritten once each time the state
-//! grows fourfold, and a key is looked for in about three runs of each such size.
+//! The policy is size-tiered. A run is merged with all newer ones once there are at least three of
+//! them, and together they are 2.5 times as large. So an entry is rewritten once each time the
+//! state grows fourfold, and a lookup checks about three runs in each size tier.
 //!
-//! The oldest runs go first if most of their cells have [ended](super::expiry). Such sections are
-//! dropped unread.
+//! The oldest runs take priority if most of their cells have [ended](super::expiry). Sections with
+//! only such cells are dropped without being read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,15 +24,15 @@ const ENTRIES_PER_CELL_MAX: u64 = 3;
 /// Which runs to compact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompactionScope {
-    /// Those that the policy chooses, if any.
+    /// The runs that the compaction policy chooses, if any.
     Due,
-    /// The same among the newest runs that have at most so many bytes together.
+    /// Like `Due`, but only among the newest runs that total at most this many bytes.
     DueWithin(u64),
-    /// All that are committed, even a single one.
+    /// All committed runs, even if there is only one.
     All,
 }
 
-/// The runs to merge, out of all live ones with the oldest first. `cells` counts the live cells.
+/// Chooses the runs to merge from `runs`, which is oldest first. `cells` counts the live cells.
 pub(crate) fn choose<'r>(
     runs: &'r [Arc<Run>],
     scope: CompactionScope,
@@ -67,7 +67,7 @@ fn tier(runs: &[Arc<Run>], bytes_max: u64) -> &[Arc<Run>] {
     &runs[first_of_tier(&sizes).unwrap_or(runs.len())..]
 }
 
-/// The oldest run that is to be merged with all newer ones.
+/// The index of the oldest run that the size-tiered policy merges with all newer ones, if any.
 pub(super) fn first_of_tier(sizes: &[u64]) -> Option<usize> {
     (0..(sizes.len() + 1).saturating_sub(INPUTS_MIN)).find(|at| {
         let newer: u128 = sizes[at + 1..].iter().map(|it| u128::from(*it)).sum();
@@ -82,13 +82,13 @@ pub struct Compaction {
     inputs: Inputs,
     /// True if there is no older run, so that no tombstone is needed.
     is_oldest: bool,
-    /// The sections that have not been begun.
+    /// The sections that remain to be merged after the current one.
     sections: BTreeSet<SectionId>,
     section: Option<SectionId>,
     expired: ExpiredByStore,
-    /// Set if the cells of the present section may have ends.
+    /// Cells that end at or before this time are dropped. Set if the current section may have ends.
     horizon: Option<i64>,
-    /// The latest end among those that were kept, if all have one.
+    /// The latest end time of the current section's kept cells, if all of them have one.
     end: Option<i64>,
     merged: Merged,
     writer: Writer,
@@ -96,7 +96,7 @@ pub struct Compaction {
     is_done: bool,
 }
 
-/// Keeps other compactions away from its runs.
+/// The input runs. They are marked as compacting, which excludes other compactions, until drop.
 #[derive(Debug)]
 struct Inputs(Vec<Arc<Run>>);
 
@@ -143,13 +143,14 @@ impl Compaction {
         self.writer.id()
     }
 
-    /// The output is at most about as large as these together.
+    /// The input runs. Their total size is an approximate upper bound on that of the output.
     pub fn inputs(&self) -> Vec<RunInfo> {
         self.inputs.0.iter().map(|run| run.info()).collect()
     }
 
-    /// The next chunk of the output, which has none if all entries were deleted. This reads from
-    /// the source, and may take long where few entries are live. An error is final.
+    /// Returns the next chunk of the output, which has no chunks if all entries were deleted. This
+    /// reads from the source, and may be slow if few entries are live. After an error, all calls
+    /// fail.
     pub fn next_chunk(&mut self) -> Result<Option<RunChunk>, RunError> {
         if self.error.is_none() {
             self.error = self.fill_chunk().err();
@@ -196,7 +197,8 @@ impl Compaction {
         let of_kind = |kind| expired.filter(|_| id.kind == kind);
         self.horizon = of_kind(Kind::Cells).map(|it| it.horizon);
         self.end = self.horizon;
-        // An ended cell in a later run may hide one that has not ended.
+        // Skip ended sections only in the oldest runs: a later ended cell may hide an older live
+        // one.
         let ended = self.inputs.0.iter().take_while(|run| {
             let section = run.section(id).map(|at| &run.sections[at]);
             self.is_oldest && section.is_none_or(|it| self.expired.covers(it))
@@ -206,7 +208,7 @@ impl Compaction {
         Ok(())
     }
 
-    /// The output, unless it is empty. Panics if chunks are left.
+    /// Returns the output run, or `None` if it is empty. Panics unless all chunks were taken.
     pub fn finish(self) -> Option<Run> {
         assert!(self.is_done, "compaction {} is not complete", self.id());
         self.writer.finish()

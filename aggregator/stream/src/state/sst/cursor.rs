@@ -14,11 +14,11 @@ use super::{RunError, RunId};
 /// The blocks that a scan reads at once.
 const SCAN_BLOCKS: usize = 32;
 
-/// A value of more chunks is kept in memory only while it is the first entry's newest version.
-/// Otherwise a merge would hold a hot key's cell once for each run.
+/// A cursor keeps a value larger than this many chunks in memory only while it is the newest
+/// version of the current entry. Otherwise a merge would hold a hot key's cell once for each run.
 const KEPT_CHUNKS_MAX: usize = 4;
 
-/// A place in a section of one run.
+/// A read position in a section of one run.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     run: Arc<Run>,
@@ -26,13 +26,13 @@ pub(crate) struct Cursor {
     /// The partition and the number of the next block.
     next: (usize, usize),
     blocks_per_read: usize,
-    /// Blocks from the next one on, which have been read but not checked.
+    /// The read-ahead blocks, starting at `next`. Their checksums are not yet verified.
     ahead: Bytes,
     block: Bytes,
     block_position: u64,
     head: Parsed,
     is_head_first: bool,
-    /// Set while `block` lacks the value of its last entry.
+    /// Set while the large value of the last entry in `block` is dropped to save memory.
     dropped: Option<Box<Dropped>>,
 }
 
@@ -45,7 +45,7 @@ struct Dropped {
 }
 
 impl Cursor {
-    /// The first entry at or after `from`, if there is any. The cursor holds only one block.
+    /// Opens a cursor at the first entry at or after `from`, if any. It buffers only one block.
     pub fn seek(run: &Arc<Run>, id: SectionId, from: Order) -> Result<Option<Cursor>, RunError> {
         Cursor::open(run, id, from, 1)
     }
@@ -98,7 +98,8 @@ impl Cursor {
         self.head.entry(&self.block)
     }
 
-    /// Returns false at the end. The cursor is of no use then, or after an error.
+    /// Moves to the next entry. Returns false at the end. The cursor is invalid then, or after an
+    /// error.
     #[inline]
     fn advance(&mut self) -> Result<bool, RunError> {
         let mut at = self.head.value.end;
@@ -121,7 +122,8 @@ impl Cursor {
         Parsed::at(&self.block, at).map_err(|error| self.run.damaged(self.block_position, error))
     }
 
-    /// A large value ends its block, which lies in this range.
+    /// Drops the current block's last value from memory if it is large. `block` is the block's
+    /// range in the run, for reading it again.
     fn drop_large_value(&mut self, block: Range<u64>) -> Result<(), RunError> {
         let bytes_max = KEPT_CHUNKS_MAX * self.run.chunk_bytes as usize;
         let mut start = 0;
@@ -141,7 +143,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// Reads the block again, if it lacks the value of the entry at the cursor.
+    /// Reads the block again if the value of the current entry was dropped.
     #[inline]
     fn load_value(&mut self) -> Result<(), RunError> {
         if let Some(dropped) = self.dropped.take_if(|it| it.entry.value == self.head.value) {
@@ -176,17 +178,17 @@ impl Cursor {
     }
 }
 
-/// The same section of several runs as one, in which each entry has its newest version.
+/// A merged view of one section in several runs, which yields the newest version of each entry.
 #[derive(Debug, Default)]
 pub(crate) struct Merged {
-    /// The oldest run first.
+    /// The runs' cursors, oldest run first.
     cursors: Vec<Cursor>,
-    /// The cursors that are at the first entry, in the same order.
+    /// The indexes of the cursors that are at the first entry, oldest run first.
     first: SmallVec<usize, 4>,
 }
 
 impl Merged {
-    /// For sections of timers. The oldest run comes first.
+    /// Merges cursors over timer sections. `cursors` must be ordered oldest run first.
     pub fn new(cursors: Vec<Cursor>) -> Merged {
         let mut merged = Merged {
             cursors,
@@ -210,7 +212,7 @@ impl Merged {
         Ok(merged)
     }
 
-    /// Those that have entries left.
+    /// The cursors that have entries left.
     pub fn cursors(&self) -> &[Cursor] {
         &self.cursors
     }
@@ -219,7 +221,7 @@ impl Merged {
         self.cursors
     }
 
-    /// The first entry and its value. It replaces what its oldest version replaces.
+    /// The newest version of the first entry, and its value. `replaces` is from its oldest version.
     #[inline]
     pub fn first(&self) -> Option<(Entry<'_>, &[u8])> {
         let oldest = &self.cursors[*self.first.first()?];
@@ -242,7 +244,7 @@ impl Merged {
         })
     }
 
-    /// After an error, no entry is left.
+    /// Moves to the next entry. After an error, no entries are left.
     #[inline]
     pub fn advance(&mut self) -> Result<(), RunError> {
         let outcome = self.advance_cursors();

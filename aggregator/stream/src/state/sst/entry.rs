@@ -7,18 +7,18 @@ use streamgauge_common::codec::{CodecError, Reader, put_bytes, put_unsigned, put
 
 const IS_LIVE: u8 = 1;
 const REPLACES: u8 = 2;
-/// The flags follow the rank.
+/// The offset of the flags in an entry, after the rank.
 const FLAGS_AT: usize = 8;
 
 /// The rank and the serial of an entry.
 pub type Order = (u64, u64);
 
-/// The secret of the hash, so that no producer can choose keys that fall into one block.
+/// The secret key of the hash, so that a producer cannot choose keys that fall into one block.
 #[derive(Debug, Clone, Copy)]
 pub struct HashKey(pub [u64; 2]);
 
 impl HashKey {
-    // Unlike its successor in the standard library, this hasher has a specified algorithm.
+    // Use the deprecated `SipHasher`, since `DefaultHasher` has no specified algorithm.
     #[allow(deprecated)]
     #[inline]
     pub fn rank(self, key: &[u8]) -> u64 {
@@ -28,7 +28,7 @@ impl HashKey {
     }
 }
 
-/// Stands for the key of a result, which has over 100 bytes of JSON.
+/// A 16-byte digest that replaces the key of a result, which has over 100 bytes of JSON.
 pub(crate) fn key_digest(key: &[u8]) -> [u8; 16] {
     let [high, low] = [0, 1].map(|half| u128::from(HashKey([half, 0]).rank(key)));
     (high << 64 | low).to_le_bytes()
@@ -41,8 +41,7 @@ pub struct Entry<'a> {
     pub key: &'a [u8],
     /// False for a tombstone.
     pub is_live: bool,
-    /// False if no older run has a live entry for this one to replace. A tombstone is then
-    /// needless.
+    /// False if no older run has a live version of this entry, so deleting it needs no tombstone.
     pub replaces: bool,
 }
 
@@ -53,7 +52,7 @@ impl Entry<'_> {
         put_written(out, value);
     }
 
-    /// All but the value and its length.
+    /// Encodes the entry up to its value, without the value's length.
     #[inline]
     pub(super) fn encode_head(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.order.0.to_le_bytes());
@@ -69,7 +68,7 @@ pub(super) struct Parsed {
     pub order: Order,
     flags: u8,
     pub key: Range<usize>,
-    /// The next entry begins at its end.
+    /// The range of the value. The next entry begins where it ends.
     pub value: Range<usize>,
 }
 

@@ -1,11 +1,11 @@
-//! Cells that carry their own end, and so need neither an expiry timer nor a tombstone.
+//! Cells that store their own end time, and so need neither an expiry timer nor a tombstone.
 //!
 //! ```text
 //! value   u8 = 0 | end signed | width of its slice, as a power of two, u8 | the usual value
 //! ```
 //!
-//! Only stores whose usual values never begin with 0 write these. A cell that has ended hides the
-//! older entries of its key, as a tombstone does.
+//! Only stores whose ordinary values never begin with 0 write this format. A cell that has ended
+//! hides the older entries of its key, as a tombstone does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use streamgauge_common::testing::Knob;
 use super::entry::Order;
 use super::run::{Kind, Run, Section};
 
-/// A slice is at most this fraction of the time that its cells had left when they were written.
+/// A time slice is at most the cells' remaining lifetime at write time, divided by this number.
 const SLICES_PER_LIFETIME: Knob<u64> = Knob {
     production: 32,
     test: 2,
 };
 
-/// The time at which all of a cell has expired. Each cached cell has one, so it has no padding.
+/// The time at which a cell has fully expired. It is packed, since each cached cell has one.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(C, packed)]
 pub struct End {
@@ -31,7 +31,8 @@ pub struct End {
 }
 
 impl End {
-    /// Slices widen with their distance from the horizon, which bounds their number.
+    /// Assigns an end time to a slice. Slices widen with distance from `horizon`, to bound their
+    /// number.
     #[inline]
     pub fn new(time: i64, horizon: i64) -> End {
         let width = time.abs_diff(horizon) / SLICES_PER_LIFETIME.get();
@@ -52,7 +53,7 @@ impl End {
         out.push(self.slice_bits);
     }
 
-    /// Returns the end and the rest of a value that has one.
+    /// Splits a value into its end and the rest. `None` if it has no end.
     #[inline]
     pub fn split(value: &[u8]) -> Option<(End, &[u8])> {
         let mut reader = Reader::new("cell", value.strip_prefix(&[0])?);
@@ -65,13 +66,13 @@ impl End {
 /// The entries of one store that a compaction may drop although they have no tombstones.
 #[derive(Clone, Copy, Debug)]
 pub struct Expired {
-    /// The cells that end at or before this time.
+    /// Cells that end at or before this time may be dropped.
     pub(crate) horizon: i64,
-    /// The deadlines before this one, which have fired or moved.
+    /// Deadlines before this one have fired or moved, and may be dropped.
     pub(crate) first_deadline: Order,
 }
 
-/// By the number of the store. Only stores that write ends are listed.
+/// The droppable entries, by store number. Only stores that write end times are listed.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiredByStore(pub BTreeMap<u32, Expired>);
 
@@ -82,7 +83,8 @@ impl ExpiredByStore {
         section.id.kind == Kind::Cells && both.is_some_and(|(it, end)| end <= it.horizon)
     }
 
-    /// The number of the oldest runs of which at least half the bytes are in such sections.
+    /// The number of oldest runs to compact because at least half of their bytes are in ended
+    /// sections.
     pub(super) fn oldest_runs(&self, runs: &[Arc<Run>]) -> usize {
         let (mut ended, mut all, mut count) = (0, 0, 0);
         for (at, run) in runs.iter().enumerate() {

@@ -19,23 +19,23 @@ const RUNS_MAX: usize = 4_096;
 
 /// Temporary storage for the runs of one query.
 pub trait SpillStore: RunSource {
-    /// Fails with the message for the user if the store should not take so many more bytes. The
-    /// query then goes on in memory, and writes only the last run of each sort.
+    /// Fails with a user-facing message if the store has no room for `bytes` more. The query then
+    /// continues in memory, and writes only the last run of each sort.
     fn check_room(&self, bytes: u64) -> Result<(), String>;
 
-    /// The chunks of a run come in order. An error fails the query.
+    /// Stores a chunk. The chunks of a run are written in order. An error fails the query.
     fn write(&self, chunk: &RunChunk) -> Result<(), String>;
 
     fn remove(&self, run: RunId);
 }
 
-/// See the top of this file. No run may be added once the merge has begun.
+/// Writes sorted runs and merges them. No run may be added once the merge has begun.
 #[derive(Debug)]
 pub struct ExternalSort<T> {
     store: Arc<dyn SpillStore>,
     first_id: u64,
     runs: Vec<Reader>,
-    /// The next item of each run, with the number of that run. The least one is last.
+    /// The next item of each run, with that run's index, sorted so that the smallest is last.
     heads: Vec<(T, usize)>,
     /// The runs whose next item has yet to be read.
     unread: Vec<usize>,
@@ -45,13 +45,13 @@ pub struct ExternalSort<T> {
 struct Reader {
     run: RunId,
     length: usize,
-    /// The position after the buffer.
+    /// The offset in the run of the first byte after `buffer`.
     position: usize,
     buffer: Bytes,
 }
 
 impl<T> ExternalSort<T> {
-    /// Sorts that share a store need different numbers.
+    /// Creates an empty sort. Sorts that share a store must have different `number`s.
     pub fn new(store: &Arc<dyn SpillStore>, number: u64) -> ExternalSort<T> {
         ExternalSort {
             store: Arc::clone(store),
@@ -70,7 +70,7 @@ impl<T> ExternalSort<T> {
         self.runs.len() >= RUNS_MAX
     }
 
-    /// The memory of the buffers.
+    /// The total size of the runs' read buffers.
     pub fn bytes(&self) -> usize {
         self.runs.len() * BUFFER_BYTES
     }
@@ -115,7 +115,7 @@ impl<T> ExternalSort<T> {
         Ok(())
     }
 
-    /// Takes the least item. Of equal ones, that of the earliest run comes first.
+    /// Removes and returns the smallest item. Equal items are returned in the order of their runs.
     pub fn pop(
         &mut self,
         decode: impl Fn(Bytes) -> T,

@@ -1,6 +1,6 @@
-//! A split block Bloom filter: all bits of a rank are in one line of the processor's cache.
+//! A split block Bloom filter: all bits for a rank (a key's hash) are in one CPU cache line.
 
-/// About one in 400 absent keys passes.
+/// Gives a false positive rate of about 1 in 400.
 const BITS_PER_KEY: usize = 14;
 const LINE_BYTES: usize = size_of::<Line>();
 
@@ -48,7 +48,7 @@ impl Filter {
         self.0.get(self.line_of(rank))
     }
 
-    /// Uses the low bits, because the ranks of a partition agree in their high ones.
+    /// The index of a rank's line. Uses the low bits, as a partition's ranks share their high bits.
     #[inline]
     fn line_of(&self, rank: u64) -> usize {
         ((u64::from(rank as u32) * self.0.len() as u64) >> 32) as usize
@@ -69,7 +69,7 @@ impl Filter {
     }
 }
 
-/// One bit for each word of a line.
+/// The bits that a rank sets: one in each word of a line.
 #[inline]
 fn bits_of(rank: u64) -> [u32; 8] {
     const SALTS: [u32; 8] = [

@@ -1,4 +1,4 @@
-//! Sorted runs: the immutable files in which keyed state lies on disk.
+//! Sorted runs (SSTables): the immutable files that hold keyed state on disk.
 //!
 //! A run is a stream of bytes, cut into chunks that the runtime appends to the internal log. It has
 //! up to three sections for each store: cells, deadlines and expiries. Each is sorted by rank, then
@@ -23,9 +23,9 @@
 //! ```
 //!
 //! The directory is not in the run, but in each snapshot that lists the run. An index is read when
-//! it is first needed, and then stays in memory. So opening a run reads nothing, a key that is not
-//! there costs one line of the processor's cache, and a key that is there costs one block. Cells
-//! with the same rank are in the same block.
+//! it is first needed, and then stays in memory. So opening a run reads nothing, looking up an
+//! absent key reads one CPU cache line, and looking up a present key reads one block. Cells with
+//! the same rank are in the same block.
 
 mod compaction;
 mod cursor;
@@ -66,7 +66,7 @@ impl Display for RunId {
     }
 }
 
-/// A piece of a run, to be stored as it is.
+/// A piece of a run, which the runtime stores unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunChunk {
     pub run: RunId,
@@ -85,10 +85,11 @@ pub struct RunInfo {
 
 /// Reads the chunks that the runtime has stored. A merger and its compactions call it concurrently.
 pub trait RunSource: Debug + Send + Sync {
-    /// Returns exactly these bytes of a chunk, and may block. An error is the cause of the failure.
+    /// Reads exactly `range` of a chunk, and may block. The error describes the cause of a failure.
     fn read(&self, run: RunId, chunk: u32, range: Range<usize>) -> Result<Bytes, String>;
 
-    /// True while reads are slow enough for hints to pay. Each hint costs a probe of the filters.
+    /// True while reads are slow enough for read-ahead hints to help. Each hint costs a filter
+    /// probe.
     fn wants_read_ahead(&self) -> bool {
         false
     }
@@ -118,7 +119,8 @@ pub enum RunError {
         chunk: u32,
         detail: String,
     },
-    /// The checksums are right, so no other replica has better bytes.
+    /// The state has valid checksums but does not decode, so reading another replica would not
+    /// help.
     #[error("a run has state that does not fit the job: {0}")]
     Undecodable(CodecError),
 }
@@ -126,7 +128,8 @@ pub enum RunError {
 /// The size of a merger's state, by where it is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StateBytes {
-    /// The memory that the state would take if none of it were on disk. Declared limits go by this.
+    /// The memory that the state would take if none of it were on disk. Declared limits apply to
+    /// it.
     pub logical: usize,
     /// The sum of `pinned`, `uncommitted` and the cached cells.
     pub memory: usize,
@@ -136,7 +139,7 @@ pub struct StateBytes {
     pub changed: usize,
     /// Flushed runs that are still in memory.
     pub uncommitted: usize,
-    /// The live runs.
+    /// The size of the live runs.
     pub disk: u64,
 }
 

@@ -22,7 +22,7 @@ pub struct SectionId {
     pub kind: Kind,
 }
 
-/// The numbers are stored.
+/// The kind of a section. The discriminants are part of the stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Cells = 0,
@@ -37,7 +37,7 @@ pub struct Run {
     pub bytes: u64,
     pub sections: Vec<Section>,
     pub source: Arc<dyn RunSource>,
-    /// The whole run, until the source has it.
+    /// The run's bytes, kept until the run is committed and can be read from `source`.
     pub memory: Mutex<Option<Bytes>>,
     pub is_compacting: AtomicBool,
 }
@@ -48,14 +48,14 @@ pub struct Section {
     pub entries: u64,
     /// The latest [end](super::End) of its cells, if all have one.
     pub end: Option<i64>,
-    /// One for each partition.
+    /// The first rank of each partition.
     pub first_ranks: Vec<u64>,
     pub partitions: Vec<Partition>,
 }
 
 #[derive(Debug)]
 pub struct Partition {
-    /// The index follows the blocks.
+    /// The byte range of the blocks in the run. The index follows it.
     pub blocks: Range<u64>,
     pub index_bytes: u64,
     pub index: OnceLock<Index>,
@@ -78,7 +78,7 @@ impl Run {
         }
     }
 
-    /// The number of a section in this run.
+    /// The index of a section in `sections`, if this run has it.
     pub fn section(&self, id: SectionId) -> Option<usize> {
         self.sections.iter().position(|section| section.id == id)
     }
@@ -87,7 +87,7 @@ impl Run {
         self.sections[section].entries
     }
 
-    /// Including tombstones.
+    /// The number of cell entries in the run, including tombstones.
     pub fn cells(&self) -> u64 {
         let of_cells = self.sections.iter().filter(|it| it.id.kind == Kind::Cells);
         of_cells.fold(0, |sum, it| it.entries.saturating_add(sum))
@@ -114,7 +114,7 @@ impl Run {
         })
     }
 
-    /// Reads from the source from now on.
+    /// Drops the in-memory copy of the run, so that later reads use the source.
     pub fn commit(&self) {
         *self.memory() = None;
     }
@@ -163,7 +163,7 @@ impl Run {
         Ok(None)
     }
 
-    /// Removes and returns the ranks that pass the filter. The cache misses of all probes overlap.
+    /// Removes and returns the ranks that pass the Bloom filter. Prefetches for all probes first.
     pub fn take_likely(&self, section: usize, ranks: &mut Vec<u64>) -> Result<Vec<u64>, RunError> {
         let mut lines = Vec::with_capacity(ranks.len());
         for &rank in ranks.iter() {
@@ -176,7 +176,7 @@ impl Run {
         Ok(ranks.extract_if(.., passes).collect())
     }
 
-    /// Hints at the block that [`Run::get`] would read.
+    /// Asks the source to read ahead the block that [`Run::get`] would read.
     pub fn read_ahead(&self, section: usize, rank: u64) -> Result<(), RunError> {
         if let Some(block) = self.locate(section, rank)?
             && self.memory().is_none()
@@ -226,7 +226,7 @@ impl Run {
     /// Reads a range within the run, without checking its content.
     pub fn read(&self, range: Range<u64>) -> Result<Bytes, RunError> {
         if let Some(whole) = &*self.memory() {
-            // A slice that a cursor holds would keep the whole run in memory after its commit.
+            // Copy, since a cursor's slice would keep the whole run in memory after its commit.
             let part = &whole[range.start as usize..range.end as usize];
             return Ok(Bytes::copy_from_slice(part));
         }
@@ -395,7 +395,8 @@ fn last_up_to(first_ranks: &[u64], rank: u64) -> Option<usize> {
     first_ranks.partition_point(|it| *it <= rank).checked_sub(1)
 }
 
-/// Depends on the place too, so that an intact block of another run or position is refused.
+/// The checksum of a block or index. It includes the run id and the position, so that an intact
+/// block from elsewhere is rejected.
 pub(super) fn checksum(run: RunId, position: u64, content: &[u8]) -> [u8; CHECKSUM_BYTES] {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
     let place = (run.0.wrapping_mul(ODD) ^ position).wrapping_mul(ODD) >> 32;

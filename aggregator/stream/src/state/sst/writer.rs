@@ -17,23 +17,23 @@ const BLOCKS_PER_CHUNK: usize = 128;
 const BLOCK_BYTES_MIN: usize = 64;
 const CHUNKS_PER_PARTITION: u64 = 4;
 
-/// Takes one section after another, each with its entries in order.
+/// Writes a run. Sections must be added one after another, each with its entries in order.
 #[derive(Debug)]
 pub struct Writer {
     run: Run,
     block_bytes: usize,
-    /// The end of the stream, which has not been taken as chunks.
+    /// The written bytes that have not been taken as chunks yet.
     out: BytesMut,
     chunks_taken: u32,
-    /// The size of the open block, with which `out` ends.
+    /// The size of the unfinished block at the end of `out`.
     open_bytes: usize,
     /// Memory that is reused from entry to entry.
     scratch: Vec<u8>,
     last_rank: u64,
-    /// The index of the open partition, with the open block.
+    /// The index of the unfinished partition, including its unfinished block.
     first_ranks: Vec<u64>,
     bounds: Vec<u64>,
-    /// The ranks for its filter.
+    /// The ranks for the unfinished partition's Bloom filter.
     ranks: Vec<u64>,
 }
 
@@ -71,14 +71,14 @@ impl Writer {
         self.run.bytes as usize
     }
 
-    /// True if a value is so small that a read of its block yields other entries too.
+    /// True if a value is small enough to share its block with other entries.
     pub fn is_small(&self, value: &[u8]) -> bool {
         value.len() <= self.block_bytes.min(self.run.chunk_bytes as usize)
     }
 
     pub fn add(&mut self, section: SectionId, entry: &Entry<'_>, value: &[u8]) {
         self.begin_entry(section, entry.order.0);
-        // The entries after a large value must not make the buffer double.
+        // Reserve some extra room, so that entries after a large value do not double the buffer.
         self.out.reserve(value.len() + value.len() / 16);
         self.append_encoded(|head| {
             entry.encode_head(head);
@@ -107,11 +107,11 @@ impl Writer {
         self.out.reserve(sections.iter().map(room).sum());
     }
 
-    /// Adds a whole section.
+    /// Sorts the entries of a whole section and adds them.
     pub fn add_all(&mut self, section: SectionId, unsorted: Unsorted) {
         let Unsorted { bytes, mut entries } = unsorted;
         let key = |span: &Range<usize>| key_of(&bytes[span.clone()]);
-        // A comparison without branches is much faster, and ties are rare.
+        // Sort by one branch-free `u128` key, which is much faster, and resolve rare ties below.
         entries.sort_unstable_by_key(|((rank, serial), _)| {
             (u128::from(*rank) << 64) | u128::from(*serial)
         });
@@ -119,7 +119,7 @@ impl Writer {
             tied.sort_unstable_by(|(_, span), (_, other)| key(span).cmp(key(other)));
         }
         for some in entries.chunks(32) {
-            // The cache misses overlap in this short loop.
+            // Prefetch the entries in a short loop, so that their cache misses overlap.
             for (_, span) in some {
                 std::hint::black_box(bytes[span.start] ^ bytes[span.end - 1]);
             }
@@ -130,7 +130,7 @@ impl Writer {
         }
     }
 
-    /// Sets the latest end of the cells that were added last, if there were any.
+    /// Sets the latest end time of section `id`, if it is the last section that was added.
     pub fn set_end(&mut self, id: SectionId, end: Option<i64>) {
         if let Some(section) = self.run.sections.last_mut().filter(|it| it.id == id) {
             section.end = end;
@@ -174,7 +174,7 @@ impl Writer {
         self.run.bytes += (length + CHECKSUM_BYTES) as u64;
     }
 
-    /// Call this after the last entry too.
+    /// Finishes the open partition and writes its index. Also call this after the last entry.
     pub(super) fn end_partition(&mut self) {
         self.end_block();
         let (Some(&first_rank), Some(&start)) = (self.first_ranks.first(), self.bounds.first())
@@ -209,7 +209,8 @@ impl Writer {
         (self.out.len() - self.open_bytes) as u64 > self.run.chunk_bytes
     }
 
-    /// Call this if [`Writer::has_chunk`], or after the last partition has ended.
+    /// Takes the next chunk. Call this only if [`Writer::has_chunk`], or after the last partition
+    /// has ended.
     pub(super) fn take_chunk(&mut self) -> Option<RunChunk> {
         let length = self.out.len().min(self.run.chunk_bytes as usize);
         if length == 0 {
@@ -225,7 +226,7 @@ impl Writer {
         })
     }
 
-    /// `None` if the run is empty. Unless its chunks were taken, it is in memory.
+    /// Returns the run, or `None` if it is empty. It keeps its bytes unless chunks were taken.
     pub fn finish(mut self) -> Option<Run> {
         self.end_partition();
         let whole = (self.chunks_taken == 0).then(|| take(&mut self.out).freeze());
@@ -242,7 +243,7 @@ pub struct Unsorted {
 }
 
 impl Unsorted {
-    /// Returns the value that was written.
+    /// Appends an entry, and returns the encoded value.
     #[inline]
     pub fn push(&mut self, entry: Entry<'_>, value: impl FnOnce(&mut Vec<u8>)) -> &[u8] {
         let (start, mut length) = (self.bytes.len(), 0);

@@ -6,12 +6,13 @@
 //!                  | if cells have ends: see `slices.rs`
 //! ```
 //!
-//! **Timers.** The queues have the timers of the cells in memory. The store keeps the cell with the
-//! first timer of each kind in memory, so the first of a queue is the first of all. A cell with an
-//! [`End`] has no expiry timer in the runs, and no tombstone cancels its deadlines.
+//! The timer queues hold the timers of the cells in memory. The cell with the earliest timer of
+//! each kind always stays in memory, so the head of a queue is the earliest timer of the whole
+//! store. A cell with an [`End`] has no expiry timer in the runs, and no tombstone cancels its
+//! deadlines.
 //!
-//! **Eviction** is by the CLOCK algorithm, between portions of work. It spares changed cells, and
-//! cells so large that reading them for each batch would stall the job.
+//! Eviction uses the CLOCK algorithm, and runs between portions of work. It skips changed cells,
+//! and cells so large that reading them for each batch would stall the job.
 
 use std::cell::Cell as Shared;
 use std::collections::VecDeque;
@@ -35,16 +36,16 @@ use crate::state::sst::{End, Expired};
 
 /// The runs have a cell with this key.
 const STORED: u8 = 1;
-/// The slot differs from the runs.
+/// The slot is dirty: it has changed since it was last flushed.
 const CHANGED: u8 = 2;
 /// The cell was used since the hand of the clock last passed it.
 const USED: u8 = 4;
-/// The number is in [`Disk::added`], perhaps for an earlier key.
+/// The slot's id is in [`Disk::added`], possibly from an earlier key in the same slot.
 const LISTED: u8 = 8;
 /// The cell in the runs has an end, which is in [`Disk::ends`].
 const ENDS: u8 = 16;
 
-/// Fewer free slots are not worth their memory.
+/// The number of free slots that the store may keep before it is shrunk.
 const SPARE_SLOTS_MAX: Knob<usize> = Knob {
     production: 4096,
     test: 4,
@@ -52,25 +53,25 @@ const SPARE_SLOTS_MAX: Knob<usize> = Knob {
 
 type Decode<C> = Box<dyn Fn(&mut Reader<'_>) -> Result<C, CodecError> + Send>;
 
-/// The part of a store that it has only with runs.
+/// The additional state of a store that is attached to runs.
 pub(super) struct Disk<C> {
     pub cold: Cold,
     decode: Decode<C>,
     loaded: LoadedCells<C>,
-    /// By the number of the slot.
+    /// The flags of each slot, indexed by slot id.
     marks: Vec<Shared<u8>>,
     ends: Vec<End>,
     lifetime: Option<Arc<dyn Lifetime<C>>>,
     pub slices: Slices,
-    /// The number of cells that have no slot. Without any, no key is looked for in the runs.
+    /// The number of cells that are only on disk. If it is 0, lookups skip the runs.
     pub uncached: usize,
-    /// Changed slots with keys that the runs lack, or have with an end.
+    /// The changed slots whose keys are absent from the runs, or are stored there with an end.
     added: VecDeque<GroupId>,
     /// The other changed slots, each with its timers in the runs.
     replaced: VecDeque<(GroupId, Stamp)>,
-    /// The hand of the clock.
+    /// The slot index at which the CLOCK eviction continues.
     hand: usize,
-    /// The size of the cells in memory that cannot be evicted. The other sizes leave them out.
+    /// The size of the cells that are too large to evict. The other sizes here exclude them.
     large_bytes: usize,
     hot_bytes: usize,
     changed_bytes: usize,
@@ -116,13 +117,13 @@ impl<C: Cell> Disk<C> {
 
     #[inline]
     pub fn note_use(&self, id: GroupId) {
-        // Before the first flush, nothing can be evicted.
+        // Skip the marking before the first flush, when nothing can be evicted.
         if !self.cold.is_empty() {
             self.marks[id.index()].update(|mark| mark | USED);
         }
     }
 
-    /// Notes a slot whose key the runs lack.
+    /// Marks a new slot, whose key is not in the runs, for the next flush.
     pub fn note_added(&mut self, id: GroupId, bytes: usize) {
         if self.mark(id).replace(CHANGED | USED | LISTED) & LISTED == 0 {
             self.added.push_back(id);
@@ -131,7 +132,7 @@ impl<C: Cell> Disk<C> {
         self.resize_changed(0, bytes);
     }
 
-    /// Notes that a cell is about to change.
+    /// Marks a cell that is about to change for the next flush.
     #[inline]
     pub fn note_change(&mut self, id: GroupId, stamp: Stamp, bytes: usize) {
         let mark = self.marks[id.index()].get_mut();
@@ -152,7 +153,7 @@ impl<C: Cell> Disk<C> {
         }
     }
 
-    /// Notes that a slot equals the cell in the runs.
+    /// Marks a slot as clean: equal to its cell in the runs.
     fn note_stored(&mut self, id: GroupId, end: Option<End>) {
         let stored = STORED | end.map_or(0, |_| ENDS);
         self.mark(id).update(|it| (it & (LISTED | USED)) | stored);
@@ -194,7 +195,7 @@ impl<C: Cell> Disk<C> {
         &self.marks[id.index()]
     }
 
-    /// The cell of a key that has no slot.
+    /// Looks up a key that has no slot in the runs, and keeps the cell in `loaded`.
     pub fn get(&self, hash: Hash, key: &[u8]) -> Option<&C> {
         if self.uncached == 0 {
             return None;
@@ -210,7 +211,7 @@ impl<C: Cell> Disk<C> {
         Some(loaded)
     }
 
-    /// `None` if the cell has ended. Otherwise it lacks what has expired since its flush.
+    /// Decodes a stored cell, without what has expired since its flush. `None` if it has ended.
     pub fn decoded(&self, key: &[u8], value: &[u8]) -> Option<Loaded<C>> {
         let (end, value) = End::split(value).map_or((None, value), |it| (Some(it.0), it.1));
         let horizon = self.slices.horizon;
@@ -266,7 +267,7 @@ impl<C: Cell> Store<C> {
         self.adopt(hash, loaded)
     }
 
-    /// Gives slots to the cells that [`Store::get`] has read. Call this before any change.
+    /// Moves the cells that [`Store::get`] has read into slots. Call this before any change.
     #[inline]
     pub(super) fn adopt_loaded(&mut self) {
         if let Some(disk) = self.disk.as_mut().filter(|disk| !disk.loaded.is_empty()) {
@@ -286,7 +287,7 @@ impl<C: Cell> Store<C> {
         disk.note_use(id);
         disk.resize(0, loaded.counted_bytes);
         self.reserved_bytes += reserve_for(bytes);
-        // A part has expired, or another release has measured the cell differently.
+        // The size differs if part of the cell has expired, or another release measured it.
         if bytes != loaded.counted_bytes {
             self.bytes = self.bytes.saturating_sub(loaded.counted_bytes) + bytes;
             disk.note_change(id, stamp, loaded.counted_bytes);
@@ -304,14 +305,15 @@ impl<C: Cell> Store<C> {
                 Some(copy) => self.adopt(hash, copy),
                 None => self.load(hash, &key),
             };
-            // If the timer is still before the first, then its cell no longer has it.
+            // If the stored timer is still the earliest, its cell no longer has it, so skip it.
             if let (Some(_), Some(disk)) = (self.key_before_first(kind), &mut self.disk) {
                 disk.cold.pop_timer(kind, |key| self.hot.has(key));
             }
         }
     }
 
-    /// The cell of the first stored timer, if the timer has a copy and the cell is not in memory.
+    /// Decodes the cell from the first stored timer, if that has a copy and the cell is not in
+    /// memory.
     fn copy_in_first_timer(&mut self, kind: TimerKind) -> Option<Loaded<C>> {
         self.adopt_loaded();
         let disk = self.disk.as_ref()?;
@@ -342,7 +344,7 @@ impl<C: Cell> Store<C> {
             let key = timer.key.to_vec();
             let id = self.load(self.hot.hash(&key), &key);
             let Some(disk) = &mut self.disk else { return };
-            // The timer is skipped, so the next flush must write it again.
+            // Mark the cell as changed, so that the next flush rewrites the timer popped below.
             if let Some(id) = id {
                 let slot = self.hot.slot(id);
                 disk.note_change(id, slot.stamp(), slot.bytes());
@@ -483,7 +485,7 @@ impl<C: Cell> Cache for Store<C> {
         self.adopt_loaded();
         let Some(disk) = &mut self.disk else { return };
         let firsts = TimerKind::BOTH.map(|kind| Some(self.hot.queue(kind).first()?.2));
-        // The first round may only clear the marks of use.
+        // Sweep twice, since the first pass may only clear the `USED` flags.
         for _ in 0..2 * disk.marks.len() {
             if disk.hot_bytes <= hot_bytes_max.max(disk.changed_bytes) {
                 break;

@@ -1,8 +1,8 @@
-//! The part of a store that lies in [runs](crate::state::sst), and what the merger needs of the
-//! cache in front of it.
+//! The part of a store that is in [runs](crate::state::sst), and the interface through which the
+//! merger manages the cache in front of it.
 //!
-//! A read cannot fail for its caller. It finds nothing and *poisons* the merger, which then
-//! discards the outputs of the portion.
+//! Reads return no errors. A failed read finds nothing and *poisons* the merger, which then
+//! discards the outputs of the current portion of work.
 
 use std::cell::RefCell;
 use std::iter::Sum;
@@ -33,35 +33,35 @@ pub trait Cache {
     /// Called after each flush, compaction and restore, since the first stored timers may differ.
     fn runs_changed(&mut self) {}
 
-    /// `None` unless cells have been flushed with their ends.
+    /// The entries that a compaction may drop. `None` unless cells were flushed with end times.
     fn expired(&self) -> Option<Expired> {
         None
     }
 
-    /// Drops unchanged cells.
+    /// Evicts unchanged cells to reduce the cache to `hot_bytes_max`.
     fn evict(&mut self, hot_bytes_max: usize);
 
-    /// Appends what a restore needs so that it reads no cells.
+    /// Appends the metadata that lets a restore avoid reading any cells.
     fn save_head(&self, out: &mut Vec<u8>);
 
     fn restore_head(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError>;
 }
 
-/// The state that is, or can go, on disk. All sizes are those in memory.
+/// Statistics of the state that is on disk or can be moved there. All sizes are in-memory sizes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cached {
-    /// In memory or not.
+    /// The number of all cells, in memory or on disk.
     pub cells: usize,
     pub logical_bytes: usize,
-    /// In memory.
+    /// The size of the cells that are in memory.
     pub hot_bytes: usize,
-    /// Needs a flush before it can be evicted.
+    /// The number of cells that need a flush before they can be evicted.
     pub changed_cells: usize,
     pub changed_bytes: usize,
 }
 
 impl Cached {
-    /// The same for cells that are no part of their operator's size.
+    /// Zeroes `logical_bytes`, for cells that do not count towards their operator's size.
     pub(crate) fn uncounted(self) -> Cached {
         Cached {
             logical_bytes: 0,
@@ -90,15 +90,15 @@ impl Sum for Cached {
     }
 }
 
-/// Gives an operator, or a part of one, its place in the runs.
+/// A handle to the runs for an operator or a part of one, with the store number that it uses.
 #[derive(Clone, Debug)]
 pub struct Backing {
     shared: Arc<Shared>,
-    /// The numbers of the parts from the root down, each plus one, as the digits of base 256.
+    /// The store number: the path of part numbers from the root, each plus one, as base-256 digits.
     store: u32,
 }
 
-/// The same for all stores of a merger.
+/// The state that all stores of a merger share.
 #[derive(Debug)]
 struct Shared {
     source: Arc<dyn RunSource>,
@@ -106,7 +106,8 @@ struct Shared {
     error: OnceLock<RunError>,
     /// True once all brokers can read cells with [ends](super::slices).
     allows_ends: AtomicBool,
-    /// Nothing is evicted within a portion of work, so it ends once it has loaded enough.
+    /// The bytes loaded in this portion of work. Nothing is evicted within a portion, so it ends at
+    /// `loaded_bytes_max`.
     loaded_bytes: AtomicUsize,
     loaded_bytes_max: AtomicUsize,
 }
@@ -124,7 +125,8 @@ impl Backing {
         Backing { shared, store: 0 }
     }
 
-    /// The place of a part. Its number is stored, and below 255. Parts nest four deep.
+    /// The handle for a nested part. `number` is persisted, and must be below 255. Parts nest at
+    /// most four deep.
     pub(crate) fn child(&self, number: u8) -> Backing {
         assert!(number < u8::MAX && self.store >> 24 == 0, "too many parts");
         Backing {
@@ -188,17 +190,17 @@ impl Backing {
     }
 }
 
-/// The times, on the job's watermark, at which a cell is to be looked at.
+/// The timers of a cell, in the job's event time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Timers {
-    /// The cell has something to pass on. On a quiet stream, the clock reaches this time too.
+    /// When the cell has output to emit. On an idle stream, the clock can also fire this timer.
     pub deadline: Option<i64>,
-    /// The cell has something to drop. Only the watermark reaches this time.
+    /// When the cell has state to drop. Only the watermark fires this timer.
     pub expiry: Option<i64>,
 }
 
 impl Timers {
-    /// Moves the deadline to this time, unless it is earlier.
+    /// Sets the deadline to `time`, unless the current deadline is earlier.
     pub fn advance_deadline(&mut self, time: i64) {
         self.deadline = Some(self.deadline.map_or(time, |known| known.min(time)));
     }
@@ -259,7 +261,7 @@ pub(crate) struct Timer<'a> {
     pub value: &'a [u8],
 }
 
-/// What the timer sections have of a cell.
+/// A cell's serial and timers, which identify its entries in the timer sections.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stamp {
     pub serial: u64,
@@ -279,18 +281,18 @@ pub struct Cold {
     /// The runs that have cells of this store, the oldest first, and their sections of cells.
     runs: Vec<Arc<Run>>,
     sections: Vec<usize>,
-    /// By [`TimerKind`]. All timers before these places are stale.
+    /// A cursor over the stored timers of each [`TimerKind`]. All timers before it are stale.
     timers: [Merged; 2],
     export: Option<Scan>,
     absent: RefCell<Absent>,
 }
 
-/// Some ranks that pass the filter of no live run, in a direct-mapped cache. Free places have 0.
+/// A direct-mapped cache of ranks that no live run's filter matches. An empty slot holds 0.
 #[derive(Debug, Default)]
 struct Absent(Vec<u64>);
 
 impl Absent {
-    /// Most keys of a step get a place of their own.
+    /// The number of cache slots: enough that most keys of a step do not collide.
     const PLACES: Knob<u64> = Knob {
         production: 2_048,
         test: 8,
@@ -339,7 +341,7 @@ impl Cold {
         None
     }
 
-    /// Counts memory that a cell from the runs takes.
+    /// Adds the size of a cell that was read from the runs to the bytes loaded in this portion.
     pub(crate) fn note_loaded(&self, bytes: usize) {
         self.backing.shared.loaded_bytes.fetch_add(bytes, Relaxed);
     }
@@ -348,8 +350,8 @@ impl Cold {
         self.backing.is_portion_over()
     }
 
-    /// Probes the filters for keys that will be read soon, and remembers those that no run has. If
-    /// the source wants hints, it gets the blocks of the others.
+    /// Probes the filters for keys that will be read soon, and caches those that no run has. If the
+    /// source wants read-ahead hints, sends it the blocks of the other keys.
     pub(crate) fn read_ahead<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         if self.is_empty() {
             return;
@@ -374,7 +376,7 @@ impl Cold {
         self.backing.or_poison(Err(RunError::Undecodable(error)))
     }
 
-    /// The first timer that no run cancels. The cell may have changed since its last flush.
+    /// The first stored timer that no tombstone cancels. Its cell may have changed since the flush.
     #[inline]
     pub(crate) fn first_timer(&self, kind: TimerKind) -> Option<Timer<'_>> {
         let (Entry { order, key, .. }, value) = self.timers[kind as usize].first()?;
@@ -386,8 +388,8 @@ impl Cold {
         })
     }
 
-    /// Skips the first timer for good. It must be stale. The cells of the next timers are read
-    /// ahead, except those that are cached.
+    /// Permanently skips the first timer, which must be stale. Reads ahead the cells of the next
+    /// timers, unless they are cached.
     pub(crate) fn pop_timer(&mut self, kind: TimerKind, is_cached: impl Fn(&[u8]) -> bool) {
         let timers = &mut self.timers[kind as usize];
         let outcome = timers.advance().and_then(|()| timers.skip_tombstones());
@@ -399,14 +401,14 @@ impl Cold {
         }
     }
 
-    /// The place of the first timer that may be valid, for each run that has any.
+    /// The position of the first timer that may be valid, for each run that has one.
     pub(crate) fn timer_places(&self, kind: TimerKind) -> Vec<(RunId, Order)> {
         let cursors = self.timers[kind as usize].cursors().iter();
         cursors.map(|it| (it.run(), it.order())).collect()
     }
 
-    /// Takes the live runs, the oldest first. `added` has the [places](Cold::timer_places) in new
-    /// ones, by [`TimerKind`].
+    /// Replaces the live runs, given oldest first. `added` has the [timer
+    /// positions](Cold::timer_places) in the new runs, by [`TimerKind`].
     pub(crate) fn set_runs(&mut self, runs: &[Arc<Run>], added: &[Vec<(RunId, Order)>; 2]) {
         self.absent.take();
         let backing = &self.backing;
@@ -429,7 +431,7 @@ impl Cold {
         }
     }
 
-    /// All cells as of their last flush, in no certain order.
+    /// Scans all cells as of their last flush, in unspecified order.
     pub fn scan(&self) -> Scan {
         let merged = Merged::scan(&self.runs, self.backing.section(Kind::Cells));
         Scan {
@@ -439,7 +441,7 @@ impl Cold {
         }
     }
 
-    /// Makes [`Cold::next_export`] give all cells. None may wait for a flush.
+    /// Starts a scan of all cells for [`Cold::next_export`]. All changes must be flushed first.
     pub(crate) fn begin_export(&mut self) {
         self.export = Some(self.scan());
     }
@@ -458,7 +460,7 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// The key and the value.
+    /// Returns the key and the value of the next live cell.
     pub fn next_cell(&mut self) -> Option<(&[u8], &[u8])> {
         if std::mem::replace(&mut self.has_begun, true) {
             self.backing.or_poison(self.merged.advance());

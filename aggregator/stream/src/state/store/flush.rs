@@ -3,7 +3,7 @@
 use super::cold::{Backing, Cold, Stamp, TimerKind};
 use crate::state::sst::{End, Entry, Kind, Unsorted, Writer};
 
-/// Takes the changed cells of one store for a run. Each key may come once.
+/// Collects the changed cells of one store for a run. Each key may be written only once.
 #[derive(Debug)]
 pub struct Flush<'f> {
     backing: Backing,
@@ -14,14 +14,14 @@ pub struct Flush<'f> {
     /// The latest end of the cells that have one.
     end: Option<i64>,
     has_cell_without_end: bool,
-    /// By [`TimerKind`].
+    /// The timer entries, indexed by [`TimerKind`].
     timers: [Unsorted; 2],
     /// True if the timers get copies of small values. Only for runs that no checkpoint lists.
     pub(crate) copies_values: bool,
 }
 
 impl<'f> Flush<'f> {
-    /// `bytes_max` bounds the whole run.
+    /// Begins the flush of one store. `bytes_max` limits the size of the whole run.
     pub fn new(
         cold: &Cold,
         writer: &'f mut Writer,
@@ -41,13 +41,13 @@ impl<'f> Flush<'f> {
         }
     }
 
-    /// Makes room for cells that take so much memory. A growing buffer would be copied.
+    /// Reserves buffer space for `bytes` of cells, up to the run's limit, to avoid reallocation.
     pub(crate) fn reserve(&mut self, bytes: usize) {
         let room = self.bytes_max.saturating_sub(self.writer.bytes());
         self.cells.reserve(bytes.min(room));
     }
 
-    /// The same for one cell that may exceed the run's bound.
+    /// Reserves buffer space for one large cell, which may exceed the run's limit.
     pub(crate) fn reserve_large(&mut self, bytes: usize) {
         self.cells.reserve(bytes);
     }
@@ -57,7 +57,7 @@ impl<'f> Flush<'f> {
         *self.cells_left == 0 || self.writer.bytes() + own >= self.bytes_max
     }
 
-    /// `stored` is what the runs have of the key, if they have it.
+    /// Writes a cell and its timers. `stored` is the stamp of the key's cell in the runs, if any.
     pub fn put(
         &mut self,
         key: &[u8],
@@ -116,7 +116,8 @@ impl<'f> Flush<'f> {
             if let Some(order) = old.filter(|_| old != new) {
                 timers.push(entry(order, false, true), |_| {});
             }
-            // An unchanged timer is written too: it may have been skipped while it differed.
+            // Write an unchanged timer too: its stored entry may have been skipped as stale
+            // meanwhile.
             if let Some(order) = new {
                 timers.push(entry(order, true, old == new), |out| {
                     out.extend_from_slice(copy)

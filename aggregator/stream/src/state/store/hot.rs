@@ -13,22 +13,22 @@ use super::{Cell, Store, Timers};
 use crate::state::groups::{Fetched, GroupId};
 use crate::state::index::{Hash, Index};
 
-/// The slots lie in pages, so that a growing store copies none of them.
+/// Slots are allocated in pages of this size, so that a growing store copies none of them.
 const PAGE_SLOTS: usize = if cfg!(test) { 4 } else { 1024 };
 
 const INLINE_KEY_BYTES: usize = 23;
 
-/// The serial of a slot that only hides a deleted cell in the runs.
+/// The serial that marks a slot as a tombstone, which hides a deleted cell in the runs.
 pub(super) const TOMBSTONE: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(super) struct Hot<C> {
-    // The hasher's seed affects only the place in memory.
+    // The random seed affects only the table's memory layout.
     hasher: RandomState,
     table: Index,
     pages: Vec<Vec<Slot<C>>>,
     free: Vec<GroupId>,
-    /// By [`TimerKind`].
+    /// The timer queues, indexed by [`TimerKind`].
     queues: [TimerQueue; 2],
 }
 
@@ -56,7 +56,7 @@ impl<C: Cell> Hot<C> {
         self.table.len()
     }
 
-    /// All numbers of slots are below this one.
+    /// The exclusive upper bound of the slot ids.
     pub fn end(&self) -> usize {
         self.table.len() + self.free.len()
     }
@@ -98,7 +98,7 @@ impl<C: Cell> Hot<C> {
         self.find(self.hash(key), key).is_some()
     }
 
-    /// Reads the slots that expire next, and their places in the table, into the processor's cache.
+    /// Prefetches the slots that expire next, and their hash table buckets, into the CPU cache.
     pub fn fetch_expiring(&self, time: i64) {
         let ids = self.queue(TimerKind::Expiry).likely_next(time);
         let slots = self.fetch_slots(ids);
@@ -116,8 +116,8 @@ impl<C: Cell> Hot<C> {
         slots
     }
 
-    /// Reads the slots of these hashes into the processor's cache, with overlapping misses. Returns
-    /// the slot of each, which rarely has another key with the same hash.
+    /// Prefetches the slots of these hashes into the CPU cache. Returns the likely slot of each.
+    /// Keys are not compared, so after a rare hash collision it is another key's slot.
     pub fn fetch(&self, hashes: &[Hash]) -> Vec<Option<GroupId>> {
         hashes.iter().for_each(|hash| self.table.fetch(*hash));
         let likely = Vec::from_iter(hashes.iter().map(|it| self.table.find(*it, |_| true)));
@@ -125,14 +125,14 @@ impl<C: Cell> Hot<C> {
             .iter()
             .flatten()
             .for_each(|id| self.slot(*id).fetch());
-        // New keys take the slots that were freed last.
+        // Also prefetch the most recently freed slots, which the missing keys will reuse.
         let missing = likely.iter().filter(|id| id.is_none()).count();
         let free = self.free.iter().rev().take(missing);
         free.for_each(|id| self.slot(*id).fetch());
         likely
     }
 
-    /// Adds a key that is not there.
+    /// Adds a slot for a key, which must not have one yet.
     #[inline(always)]
     pub fn insert(&mut self, hash: Hash, key: &[u8], serial: u64, cell: C) -> GroupId {
         let id = self.free.pop().unwrap_or_else(|| {
@@ -144,7 +144,7 @@ impl<C: Cell> Hot<C> {
             id
         });
         let timers = cell.timers().unwrap_or_default();
-        // Moving a key that was just copied would stall the processor.
+        // Write the key in place, since moving a key that was just copied would stall the CPU.
         let slot = self.slot_mut(id);
         (slot.serial, slot.cell) = (serial, cell);
         if key.len() <= INLINE_KEY_BYTES {
@@ -186,7 +186,7 @@ impl<C: Cell> Hot<C> {
         }
     }
 
-    /// Gives the memory of free slots back. The slots get new numbers, from 0 on.
+    /// Frees the memory of unused slots. This renumbers the remaining slots from 0.
     pub fn shrink(&mut self) {
         let mut old = std::mem::take(self);
         for id in old.ids() {
@@ -209,7 +209,7 @@ impl<C: Cell> Slot<C> {
         self.cell.fetch();
     }
 
-    /// `None` for a tombstone.
+    /// The slot's cell, or `None` if the slot is a tombstone.
     #[inline]
     pub fn live(&self) -> Option<&C> {
         (self.serial != TOMBSTONE).then_some(&self.cell)

@@ -13,7 +13,7 @@ use crate::state::sst::End;
 /// A cell from the runs.
 pub struct Loaded<C> {
     pub slot: Slot<C>,
-    /// The size with which the store counts the cell.
+    /// The cell's size as included in the store's total.
     pub counted_bytes: usize,
     pub end: Option<End>,
 }

@@ -4,8 +4,8 @@
 //! item of a snapshot   store u8 | key bytes | unless the key is gone: serial unsigned, the cell
 //! ```
 //!
-//! A store has all its cells in memory and in snapshots, until it is attached to runs. It is then
-//! their [`cache`], and behaves the same.
+//! A store keeps all its cells in memory and in snapshots until it is attached to runs. It then
+//! acts as their [`cache`], with the same behaviour.
 
 mod cache;
 mod cold;
@@ -35,7 +35,7 @@ pub(crate) use flush::Flush;
 use hot::{Hot, Slot, TOMBSTONE};
 pub(crate) use slices::Lifetime;
 
-/// See [`Store::expire_some`].
+/// The most cells that one call of [`Store::expire_some`] changes in a store with runs.
 const EXPIRED_MAX: Knob<usize> = Knob {
     production: 8_192,
     test: 1,
@@ -46,19 +46,19 @@ pub trait Cell: Debug + Default + Send + 'static {
     /// The part of the job that is needed to decode a cell.
     type Context: Clone + Send + 'static;
 
-    /// The memory of a key in the table and among the timers.
+    /// The memory overhead of a key in the hash table and the timer queues.
     const OVERHEAD_BYTES: usize = 80;
 
-    /// `None` if the cell holds nothing, so that it can go.
+    /// The cell's timers, or `None` if the cell is empty and can be removed.
     fn timers(&self) -> Option<Timers>;
 
-    /// Approximate memory, besides the value itself. A decoded cell should have the same.
+    /// The approximate heap size. It should be the same after encoding and decoding.
     fn bytes(&self) -> usize;
 
-    /// Reads a cell that spans several lines of the processor's cache into it.
+    /// Prefetches the cell into the CPU cache, if it spans several cache lines.
     fn fetch(&self) {}
 
-    /// The same for the beginning of its part on the heap, which is encoded and expires first.
+    /// Prefetches the start of the cell's heap data, which is encoded and expires first.
     fn fetch_heap(&self) {}
 
     fn encode(&self, out: &mut Vec<u8>);
@@ -76,13 +76,13 @@ pub struct Store<C> {
     cells: usize,
     bytes: usize,
     reserved_bytes: usize,
-    /// Unused once the store is attached.
+    /// Tracks changed cells for snapshots. Unused once the store is attached to runs.
     unsaved: Unsaved,
     /// See [`Flush::copies_values`].
     pub copies_values: bool,
 }
 
-/// The part of a store that does not depend on its cells.
+/// The operations of a store that do not depend on its cell type.
 pub(crate) trait AnyStore<Context> {
     fn deadline(&self) -> Option<i64>;
     fn expiry(&self) -> Option<i64>;
@@ -106,7 +106,7 @@ pub(crate) trait AnyStore<Context> {
 
     fn caches(&mut self, _visit: &mut dyn FnMut(&mut dyn Cache)) {}
 
-    /// The whole store, as state that is kept down to the floor.
+    /// Describes the whole store as state that is kept down to the floor.
     fn as_closed(&self) -> ClosedState {
         ClosedState {
             bytes: self.size().bytes,
@@ -117,7 +117,7 @@ pub(crate) trait AnyStore<Context> {
 }
 
 impl<C: Cell> Store<C> {
-    /// The memory of a key, beside its bytes and those of its cell.
+    /// The fixed memory cost of a key, excluding the key's bytes and its cell's heap size.
     pub const KEY_BYTES: usize = size_of::<Slot<C>>() + C::OVERHEAD_BYTES;
 
     /// A store whose cells expire only through [`Store::drop_expired`], and on disk by [`slices`].
@@ -147,14 +147,14 @@ impl<C: Cell> Store<C> {
         all.map(|(key, hash)| self.get_hashed(hash, key)).collect()
     }
 
-    /// Prepares for the use of these keys without waiting for the disk. Returns those of their
-    /// cells that are in memory, or rarely those of other keys.
+    /// Prefetches these keys without waiting for the disk. Returns their cells that are in memory.
+    /// After a rare hash collision, a cell may belong to another key.
     pub fn prefetch(&self, keys: &[&[u8]]) -> Vec<&C> {
         let ids = self.fetch(keys).1.into_iter().flatten();
         ids.filter_map(|id| self.hot.slot(id).live()).collect()
     }
 
-    /// Like [`Store::prefetch`], if only the disk matters.
+    /// Like [`Store::prefetch`], but does nothing unless disk read-ahead would help.
     pub fn read_ahead(&self, keys: &[&[u8]]) {
         if self.wants_read_ahead() {
             self.fetch(keys);
@@ -193,7 +193,7 @@ impl<C: Cell> Store<C> {
         self.hot.slot(id).live()
     }
 
-    /// Visits all cells with their keys, in no certain order. This reads all that is on disk.
+    /// Visits all cells with their keys, in unspecified order. This reads all cells on disk.
     pub fn for_each(&self, mut visit: impl FnMut(&[u8], &C)) {
         for slot in self.hot.ids().map(|id| self.hot.slot(id)) {
             slot.live().into_iter().for_each(|it| visit(&slot.key, it));
@@ -225,7 +225,8 @@ impl<C: Cell> Store<C> {
         self.update_found(hash, key, found, change)
     }
 
-    /// Like [`Store::update`], if `is_wanted` holds. Otherwise the cell need not be written again.
+    /// Like [`Store::update`], but only if `is_wanted` returns true, which is also the result.
+    /// Otherwise the cell is not marked as changed.
     pub fn update_if(
         &mut self,
         key: &[u8],
@@ -267,8 +268,9 @@ impl<C: Cell> Store<C> {
         Some(self.change(id, change))
     }
 
-    /// Changes the cells that have something to drop at `time`. The change must drop it. With runs,
-    /// this stops after as many cells as may wait for a flush, and returns false if some are left.
+    /// Calls `change` on each cell whose expiry is due at `time`. It must drop the expired state.
+    /// With runs, this stops after as many cells as may wait for a flush, and returns false if some
+    /// are left.
     pub fn expire_some(&mut self, time: i64, mut change: impl FnMut(&[u8], &mut C)) -> bool {
         self.adopt_loaded();
         let mut count = 0usize;
@@ -288,8 +290,8 @@ impl<C: Cell> Store<C> {
         true
     }
 
-    /// Like [`Store::expire_some`], by the store's [`Lifetime`]. If this returns false, no cell may
-    /// change before the next call.
+    /// Like [`Store::expire_some`], using the store's [`Lifetime`] to expire cells. If this returns
+    /// false, no cell may change before the next call.
     pub fn drop_expired(&mut self, time: i64) -> bool {
         let Some(lifetime) = self.lifetime.clone() else {
             return true;
@@ -311,7 +313,7 @@ impl<C: Cell> Store<C> {
         is_done
     }
 
-    /// Like [`Store::expire_some`] for the first such cell. Returns false if there is none.
+    /// Like [`Store::expire_some`], but only for the first expired cell. False if there is none.
     pub fn expire_first(&mut self, time: i64, change: impl FnOnce(&[u8], &mut C)) -> bool {
         self.adopt_loaded();
         let first = self.hot.queue(TimerKind::Expiry).first();
@@ -319,7 +321,7 @@ impl<C: Cell> Store<C> {
         due.map(|(.., id)| self.change(id, change)).is_some()
     }
 
-    /// Sets bytes that snapshots have beside the list of runs. Without runs, they are dropped.
+    /// Sets extra bytes that snapshots store with the list of runs. Does nothing without runs.
     pub fn set_head(&mut self, head: Vec<u8>) {
         if let Some(disk) = &mut self.disk {
             disk.head = Some(head);
@@ -370,7 +372,8 @@ impl<C: Cell> Store<C> {
         outcome
     }
 
-    /// The part of [`Store::change`] that is the same for all changes.
+    /// The non-generic part of [`Store::change`]: updates sizes and timers, and removes an empty
+    /// cell.
     fn note_change(&mut self, id: GroupId, before: usize, old: Timers) {
         let slot = self.hot.slot(id);
         let new = slot.cell.timers();
@@ -495,7 +498,7 @@ impl<C: Cell> AnyStore<C::Context> for Store<C> {
     }
 }
 
-/// Appends length-prefixed items, each with its owner.
+/// Appends length-prefixed snapshot items, inserting the `owner` byte at the start of each.
 pub(crate) fn put_items(out: &mut Vec<u8>, owner: u8, items: &[u8]) {
     let mut reader = Reader::new("items", items);
     while let Ok(item) = reader.bytes() {

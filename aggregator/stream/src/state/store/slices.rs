@@ -1,8 +1,8 @@
 //! Expiry by time slices, for stores whose cells expire without any output.
 //!
 //! Such a cell is flushed with its [`End`]. In memory it still expires at its exact time. On disk
-//! nobody visits it: a read drops what has expired at the *horizon*, and the store's counts drop
-//! a whole slice once its last cell has ended.
+//! it expires lazily: a read drops what has expired at the *horizon* (the latest expiry time
+//! applied), and a whole slice is subtracted from the store's counts once its last cell has ended.
 //!
 //! ```text
 //! in the head   horizon signed | slices: count, each: last millisecond signed, last end signed,
@@ -18,7 +18,7 @@ use streamgauge_common::codec::{CodecError, Reader, put_signed, put_unsigned};
 
 use crate::state::sst::End;
 
-/// The expiry of cells that emit nothing when they expire, so that it can be applied later.
+/// The expiry rules of cells that emit nothing when they expire, and so can be expired lazily.
 pub trait Lifetime<C>: Debug + Send + Sync {
     /// The first time at which [`Lifetime::expire`] empties the cell.
     fn end(&self, cell: &C) -> Option<i64>;
@@ -32,11 +32,12 @@ pub trait Lifetime<C>: Debug + Send + Sync {
 pub(super) struct Slices {
     /// The latest time at which the store has expired cells.
     pub horizon: i64,
-    /// True while cached cells are left that expire at the horizon.
+    /// True while some cached cells that are due at the horizon have not been expired yet.
     pub is_expiring: bool,
     /// True once a cell has been flushed with an end.
     pub is_used: bool,
-    /// By [`End::slice`]. There are a few dozen for each doubling of the distance to the horizon.
+    /// The counts, keyed by [`End::slice`]. There are a few dozen slices for each doubling of the
+    /// distance to the horizon.
     slices: BTreeMap<i64, Slice>,
 }
 
@@ -57,9 +58,10 @@ impl Slices {
         }
     }
 
-    /// True if a cell with this expiry must keep its timer. Without a watermark, as during a
-    /// conversion, all cells would share one slice. A late row lives until the next expiry, but a
-    /// read would drop it at once.
+    /// True if a cell with this expiry must be flushed with a timer instead of an end. That applies
+    /// without a watermark, as during a conversion, when all cells would share one slice. It also
+    /// applies to a late row, which must live until the next expiry, although a read would drop it
+    /// at once.
     pub fn needs_timer(&self, expiry: i64) -> bool {
         self.horizon == WATERMARK_MIN || expiry <= self.horizon && !self.is_expiring
     }
@@ -91,7 +93,8 @@ impl Slices {
         }
     }
 
-    /// The first horizon at which a slice ends. A wide slice may end before narrower ones.
+    /// The earliest time at which a slice ends. Scans all, as a wide slice may end before narrower
+    /// ones.
     pub fn first_end(&self) -> Option<i64> {
         self.slices.values().map(|it| it.last_end).min()
     }
@@ -104,7 +107,8 @@ impl Slices {
         ended.into_iter().filter_map(|key| self.slices.remove(&key))
     }
 
-    /// Writes nothing unless [`Slices::is_used`], so that earlier releases can read the head.
+    /// Encodes the slices, but only if [`Slices::is_used`], so that earlier releases can read the
+    /// head.
     pub fn encode(&self, out: &mut Vec<u8>) {
         if !self.is_used {
             return;

@@ -1,4 +1,4 @@
-//! The timers of one kind of the cells in memory.
+//! A queue for the in-memory cells' timers of one kind (deadlines or expiries).
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -8,17 +8,17 @@ use streamgauge_common::testing::Knob;
 
 use crate::state::groups::{FETCHED_MAX, GroupId};
 
-/// The time, the serial of the key, and its slot. So timers of the same time are in the order in
-/// which their keys came. That order is in snapshots, unlike the numbers of the slots.
+/// A timer: its time, its key's serial, and its slot. Timers with the same time are thus ordered by
+/// when their keys were inserted. Snapshots preserve that order, but not the slot ids.
 pub(super) type Queued = (i64, u64, GroupId);
 
-/// This bounds the time for sorting.
+/// The most timers that are buffered before they are sorted, which bounds the time of one sort.
 const UNSORTED_MAX: Knob<usize> = Knob {
     production: 1 << 16,
     test: 5,
 };
 
-/// Cancelled timers are purged once they exceed half of the others by so many.
+/// Cancelled timers are purged once they outnumber half of the live ones by more than this.
 const CANCELLED_MIN: Knob<usize> = Knob {
     production: 256,
     test: 2,
@@ -30,16 +30,16 @@ const CANCELLED_MIN: Knob<usize> = Knob {
 #[derive(Debug, Default)]
 pub(super) struct TimerQueue {
     unsorted: Vec<Timer>,
-    /// This timer may have been cancelled.
+    /// The earliest timer in `unsorted`. It may have been cancelled.
     first_unsorted: Option<Timer>,
-    /// Each has its first timer, and the others in descending order.
+    /// The sorted batches, each as its earliest timer and the rest in descending order.
     batches: BinaryHeap<(Reverse<Timer>, Vec<Timer>)>,
-    /// The first that is not cancelled. No cancelled timer is before it.
+    /// The earliest live timer. No cancelled timer precedes it in the queue.
     first: Option<Timer>,
-    /// By the number of the slot: how many of its timers have been cancelled.
+    /// The number of cancelled timers of each slot, by slot id. Older generations are cancelled.
     generations: Vec<u32>,
     live: usize,
-    /// Including cancelled timers.
+    /// The number of stored timers, including cancelled ones.
     held: usize,
 }
 
@@ -83,9 +83,10 @@ impl TimerQueue {
         live
     }
 
-    /// The slots of a few timers up to a time that are likely to be next.
+    /// The slots of a few timers, due by `time`, that are likely to fire next. Used for
+    /// prefetching.
     pub fn likely_next(&self, time: i64) -> impl Iterator<Item = GroupId> {
-        // The heap begins with the first batch and the two that may be second.
+        // The heap's array begins with the earliest batch and the two candidates for the second.
         let batches = self.batches.as_slice();
         let last = batches
             .first()
@@ -97,7 +98,7 @@ impl TimerQueue {
         })
     }
 
-    /// The slot must have no timer.
+    /// Adds a timer for a slot, which must not have one yet.
     #[inline]
     pub fn insert(&mut self, (time, serial, id): Queued) {
         if id.index() >= self.generations.len() {
@@ -122,7 +123,7 @@ impl TimerQueue {
         self.held += 1;
     }
 
-    /// The slot must have a timer.
+    /// Cancels the timer of a slot, which must have one.
     #[inline]
     pub fn remove(&mut self, id: GroupId) {
         let generation = &mut self.generations[id.index()];
@@ -165,7 +166,7 @@ impl TimerQueue {
     fn sort(&mut self) {
         let mut timers = std::mem::take(&mut self.unsorted);
         self.drop_cancelled(&mut timers);
-        // The stable sort finds the stretches that are in order, and merges them.
+        // Use the stable sort, which detects and merges ranges that are already in order.
         timers.sort_by_key(|it| Reverse((i128::from(it.time) << 64) | i128::from(it.serial)));
         self.first_unsorted = None;
         self.add_batch(timers);

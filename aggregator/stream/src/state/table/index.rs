@@ -1,4 +1,4 @@
-//! The index of a table: the keys that have versions with a value.
+//! A table's secondary index: maps a value to the keys that have versions with that value.
 //!
 //! ```text
 //! cell   keys: count, each: key bytes | number of versions unsigned
@@ -10,7 +10,7 @@ use streamgauge_common::codec::{CodecError, Reader, put_bytes, put_unsigned};
 
 use crate::state::store::{Cell, Timers};
 
-/// The memory of a key in a B-tree that is two thirds full, with its allocation.
+/// The overhead of a key in a B-tree that is two thirds full, including its allocation.
 const KEY_BYTES: usize = 56;
 
 /// Keys, each with its number of versions.
@@ -19,12 +19,12 @@ pub(super) enum Keys {
     #[default]
     None,
     One(Box<[u8]>, usize),
-    /// With the length of all keys.
+    /// Several keys, and their total length in bytes.
     Many(BTreeMap<Box<[u8]>, usize>, usize),
 }
 
 impl Keys {
-    /// In the order of the keys.
+    /// Iterates over the keys in sorted order, each with its number of versions.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], usize)> {
         let (one, many) = match self {
             Keys::None => (None, None),
@@ -39,7 +39,7 @@ impl Keys {
         self.add(key, 1);
     }
 
-    /// Adds so many versions of a key.
+    /// Adds `versions` to the version count of a key.
     fn add(&mut self, key: &[u8], versions: usize) {
         match self {
             Keys::None => *self = Keys::One(key.into(), versions),
@@ -59,7 +59,7 @@ impl Keys {
         }
     }
 
-    /// Takes away one version of a key.
+    /// Decrements the version count of a key, and removes the key at zero.
     pub fn remove(&mut self, key: &[u8]) {
         match self {
             Keys::One(_, count @ 2..) => *count -= 1,

@@ -1,8 +1,8 @@
-//! Tables: the versions of each key, for lookups as of a time. Versions may come in any order.
+//! Versioned tables, for lookups of a key as of a time. Versions may arrive in any order.
 //!
 //! A version is kept until the next one is so old that no lookup is expected before it. A lookup
-//! before all versions of a key finds nothing, unless earlier versions may have existed. Then the
-//! oldest known one stands in for them. That is so if
+//! before all versions of a key finds nothing, unless earlier versions may have existed. It then
+//! returns the oldest known version instead. Earlier versions may have existed if
 //!
 //! - they were dropped here,
 //! - compaction had removed records before the key's first one was read, or
@@ -28,35 +28,35 @@ use super::size::{Extent, StateSize};
 use super::store::{AnyStore, Backing, Cache, Cached, Cell, Store, Timers};
 use index::Keys;
 
-/// The numbers of the stores in runs.
+/// The store numbers of the rows and of the index in runs.
 const ROWS: u8 = 0;
 const INDEX: u8 = 1;
 
-/// See the top of this file. `X` is the [`Cell::Context`] of the operator's other stores.
+/// A versioned table. `X` is the [`Cell::Context`] of the operator's other stores.
 #[derive(Debug)]
 pub struct Table<X> {
     rows: Store<Versions<X>>,
-    /// True if lookups go by the keys of the rows, and not by the index.
+    /// True if lookups use the rows' keys instead of the index.
     is_by_key: bool,
     /// How far behind the watermark lookups are expected.
     kept_ms: i64,
-    /// The keys that have versions with each indexed value. Runs have it, but snapshots do not.
-    /// The size of a version includes its share of the index.
+    /// Maps each indexed value to the keys that have versions with it. It is stored in runs, but
+    /// not in snapshots. The size of a version includes its share of the index.
     index: Store<Keys>,
-    /// True if those values are [`ranges`].
+    /// True if the indexed values are [`ranges`].
     has_ranges: bool,
     has_gaps: bool,
-    /// The earliest of the times that stand in for missing event times.
+    /// The earliest Kafka timestamp that was substituted for a missing event time.
     written_from: Option<i64>,
-    /// Before this time, a row may have been valid of which [`Versions::lacks_earlier`] tells
-    /// nothing.
+    /// Lookups before this time may miss a dropped row that [`Versions::lacks_earlier`] does not
+    /// reveal.
     dropped_to: i64,
 }
 
-/// The lookups whose answers a new version changes.
+/// Describes the lookups whose results a new version changes.
 pub struct Superseded {
     pub times: Range<i64>,
-    /// The value that found the version before it, unless lookups go by the keys.
+    /// The indexed value of the preceding version. `None` if lookups are by key.
     pub found_by: Option<Arc<[u8]>>,
 }
 
@@ -64,8 +64,8 @@ pub struct Superseded {
 #[derive(Clone, Copy)]
 pub struct At {
     pub time: i64,
-    /// The nanoseconds after `time`, and the function that reads those of a stored version. Without
-    /// them, this is after all versions of its millisecond.
+    /// The nanoseconds after `time`, and a function that reads those of a stored version. If
+    /// `None`, this time sorts after all versions in the same millisecond.
     pub exact: Option<(u32, NanosOf)>,
 }
 
@@ -83,19 +83,20 @@ pub struct Change<'a> {
     pub time: i64,
     /// `None` deletes the key.
     pub columns: Option<&'a [u8]>,
-    /// The value by which lookups find the row; `None` if they do not find it.
+    /// The value by which lookups find the row. `None` if no lookup may find it.
     pub found_by: Option<&'a [u8]>,
     /// See [`streamgauge_aggregates::partial::Event::follows_gap`].
     pub follows_gap: bool,
-    /// The same for this version alone. The tasks of a table send theirs in any order.
+    /// Like `follows_gap`, but only for this version, since a table's tasks send versions in any
+    /// order.
     pub may_lack_earlier: bool,
-    /// True if the record lacks the time field, so that it has its Kafka timestamp.
+    /// True if the record lacks the time field, so `time` is its Kafka timestamp.
     pub has_substitute_time: bool,
-    /// The partition of a record that is itself the version.
+    /// The source partition, if the version comes directly from a record.
     pub partition: Option<i32>,
 }
 
-/// The outcome of one of several lookups.
+/// The result of one lookup in `Table::find_all`.
 #[derive(Clone, Copy)]
 pub enum Found<'t> {
     Row(Option<&'t [u8]>),
@@ -118,8 +119,8 @@ struct Version {
     time: i64,
     /// `None` if the key was deleted.
     columns: Option<Arc<[u8]>>,
-    /// The value by which the index finds this version. In a table without an index, it is set
-    /// only if no lookup is to find the version.
+    /// The value by which the index finds this version. In a table without an index, `Some` hides
+    /// the version from lookups.
     indexed: Option<Arc<[u8]>>,
     /// The [`Change::partition`] of a deletion.
     deleted_in: Option<i32>,
@@ -152,7 +153,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         self.put_at(change.time.into(), change);
     }
 
-    /// `at` has the time of the change.
+    /// Adds a version. `at` is the change's time, optionally with nanoseconds.
     pub fn put_at(&mut self, at: At, change: Change<'_>) {
         let Change { key, time, .. } = change;
         self.has_gaps |= change.follows_gap;
@@ -182,9 +183,9 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             row.lacks_earlier |=
                 (self.has_gaps || change.may_lack_earlier) && row.versions.is_empty();
             row.kept_ms = self.kept_ms;
-            // A deletion has no time field, and its timestamp may be later than the time of what
-            // follows it in its partition. It must not delete that. Between partitions, times
-            // decide.
+            // Drop later deletions from the same partition. A deletion has no time field, and its
+            // timestamp may be later than the time of a record that follows it, which it must not
+            // delete. Across partitions, times determine the order.
             let is_outdated = |last: &mut Version| {
                 let partitions = last.deleted_in.zip(change.partition);
                 last.columns.is_none() && last.time > time && partitions.is_none_or(|(a, b)| a == b)
@@ -196,7 +197,8 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         });
     }
 
-    /// Call this before a version is put. `None` if it has the columns of the one before it.
+    /// The lookups that a change will affect. Call this before adding the change. `None` if its
+    /// columns equal those of the preceding version.
     pub fn superseded_by(&self, at: At, change: &Change<'_>) -> Option<Superseded> {
         let row = self.rows.get(change.key);
         let later = row.map_or(0, |it| it.versions.partition_point(|it| it.is_up_to(at)));
@@ -210,14 +212,16 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         })
     }
 
-    /// Call this before a version is put or dropped. Returns the time from which lookups may then
-    /// find other rows, and the values that find the key's present versions from that time on.
+    /// Returns the time from which lookups are affected by adding or dropping a key's version at
+    /// `time`, and the indexed values of the key's versions from then on. Call this before the
+    /// change.
     pub fn affected_by(&self, key: &[u8], time: i64) -> (i64, Vec<Arc<[u8]>>) {
         let versions = self.rows.get(key).into_iter().flat_map(|it| &it.versions);
         let before = versions.clone().take_while(|it| it.time < time).count();
         let values = versions.skip(before.saturating_sub(1));
         let values = values.filter_map(|it| it.indexed.clone().filter(|_| !self.is_by_key));
-        // A first version may stand in for earlier ones.
+        // A key's first version affects all earlier times, since earlier lookups may fall back to
+        // it.
         let has_earlier = before > 0 && self.written_from.is_none_or(|from| from < time);
         (if has_earlier { time } else { i64::MIN }, values.collect())
     }
@@ -229,7 +233,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         if time.time > late_at.saturating_sub(self.kept_ms) {
             return false;
         }
-        // The index has no trace of a dropped version.
+        // Without a row to check, use `dropped_to`: the index has no trace of a dropped version.
         match self.is_by_key.then(|| self.rows.get(value)) {
             Some(Some(row)) if !is_before(row) => false,
             Some(Some(row)) if row.lacks_earlier => true,
@@ -256,14 +260,14 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             .filter(|_| version.is_up_to(time))
     }
 
-    /// True if a key's last version is no deletion.
+    /// True if the key's last version exists and is not a deletion.
     pub fn has_row(&self, key: &[u8]) -> bool {
         let last = self.rows.get(key).and_then(|row| row.versions.back());
         last.is_some_and(|version| version.columns.is_some())
     }
 
-    /// The time of the deletion that ends a key's versions, if the deleted row is later than
-    /// `time`. That row would hide a new version of this time.
+    /// If a key's last version is a deletion, and the deleted row is later than `time`, returns the
+    /// deletion's time. That row would hide a new version at `time`.
     pub fn deletion_of_later(&self, key: &[u8], time: i64) -> Option<i64> {
         let mut versions = self.rows.get(key)?.versions.iter().rev();
         let deletion = versions.next().filter(|last| last.columns.is_none())?;
@@ -271,7 +275,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         (deleted.time > time).then_some(deletion.time)
     }
 
-    /// Drops a key's versions after a time, up to the first whose columns are not beaten.
+    /// Drops a key's versions after `time`, stopping at a deletion or where `is_beaten` is false.
     pub fn drop_after(&mut self, key: &[u8], time: At, is_beaten: impl Fn(&[u8]) -> bool) {
         let Some(versions) = self.rows.get(key).map(|row| &row.versions) else {
             return;
@@ -297,19 +301,19 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         keys.filter_map(move |key| self.columns(self.rows.get(key)?, value, time))
     }
 
-    /// The rows whose ranges have a point as of a time, in the order of their keys.
+    /// The rows whose ranges contain `point` as of `time`, in key order.
     pub fn rows_around(&self, point: Point, time: At) -> impl Iterator<Item = &Arc<[u8]>> {
         let found = ranges::around(&self.index, point).into_iter();
         found.filter_map(move |(key, range)| self.columns(self.rows.get(key)?, range, time))
     }
 
-    /// The domain of some range, if none has this one.
+    /// If the table has ranges but none in `domain`, returns the domain of one of them.
     pub fn other_domain(&self, domain: Domain) -> Option<Domain> {
         ranges::other_domain(&self.index, domain)
     }
 
-    /// Looks up each value as of its time. Each step is a short loop over all values, so the
-    /// processor waits for many cache misses together.
+    /// Looks up each value as of its time. Each step loops over all values, so that their cache
+    /// misses overlap.
     pub fn find_all(&self, values: &[&[u8]], times: &[At]) -> Vec<Found<'_>> {
         let entries = match self.is_by_key {
             true => Vec::new(),
@@ -351,7 +355,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         let later = row
             .versions
             .partition_point(|version| version.is_up_to(time));
-        // The answer must not depend on whether a leading deletion has expired yet.
+        // Skip leading deletions, so that the result does not depend on whether they have expired.
         if self.written_from.is_some_and(|from| time.time < from)
             && row.versions.range(..later).all(|it| it.columns.is_none())
         {
@@ -393,7 +397,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         Ok(())
     }
 
-    /// Changes the index for each version of a key.
+    /// Applies `change` to the index entry of each version of a key.
     fn change_index(&mut self, key: &[u8], change: fn(&mut Keys, &[u8])) {
         let row = (!self.is_by_key).then(|| self.rows.get(key)).flatten();
         let versions = row.into_iter().flat_map(|row| &row.versions);
@@ -403,7 +407,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
     }
 }
 
-/// Changes the entries of an index for the value of one version of a key.
+/// Applies `change` to the index entries for `value`, the indexed value of one version of `key`.
 fn update_index(
     (index, has_ranges): (&mut Store<Keys>, bool),
     value: &[u8],
@@ -541,7 +545,7 @@ impl<X: Clone + Debug + Send + 'static> Cell for Versions<X> {
         for version in &self.versions {
             put_signed(out, version.time);
             put_optional_bytes(out, version.columns.as_deref());
-            // A deletion is not indexed, so its partition takes that place.
+            // A deletion has no indexed value, so that field stores its partition instead.
             let partition = version.deleted_in.map(i32::to_be_bytes);
             let partition = partition.as_ref().map(|it| &it[..]);
             put_optional_bytes(out, version.indexed.as_deref().or(partition));

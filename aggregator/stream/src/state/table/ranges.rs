@@ -1,4 +1,4 @@
-//! The index of a table whose rows are ranges, in the same store as an index of values.
+//! An interval index for tables whose rows are ranges. It uses the same store as a value index.
 //!
 //! The *level* of a range is the least even number of bits that holds its length. Each level
 //! divides the ordinals into cells of that size, so a range overlaps at most two cells, and a cell
@@ -21,7 +21,7 @@ use crate::state::store::Store;
 const RANGE_BYTES: usize = 33;
 const LEVELS: &[u8] = &[];
 
-/// Passes on each key of the index that has a row's range, with the entry there.
+/// Calls `visit` with each index key under which a row's range is stored, and the entry for it.
 pub(super) fn entries(range: &[u8], key: &[u8], mut visit: impl FnMut(&[u8], &[u8])) {
     let Some(Interval { domain, low, high }) = Interval::decode(range) else {
         return;
@@ -49,13 +49,13 @@ fn levels(index: &Store<Keys>) -> impl Iterator<Item = (Domain, u8)> {
     entries.filter_map(|(entry, _)| Some((domain_of(*entry.first()?)?, *entry.get(1)?)))
 }
 
-/// The domain of some range, if none has this one.
+/// If the index has ranges but none in `domain`, returns the domain of one of them.
 pub(super) fn other_domain(index: &Store<Keys>, domain: Domain) -> Option<Domain> {
     let (first, _) = levels(index).next()?;
     levels(index).all(|it| it.0 != domain).then_some(first)
 }
 
-/// The key and the range of each version whose range has the point, in the order of the keys.
+/// The key and the range of each version whose range contains `point`, in key order.
 pub(super) fn around(index: &Store<Keys>, point: Point) -> SmallVec<(&[u8], &[u8]), 4> {
     let mut found = SmallVec::new();
     for (_, level) in levels(index).filter(|it| it.0 == point.domain) {

@@ -1,4 +1,4 @@
-//! Reads URLs, secrets, `http_config` and `tls_config`. No error quotes a secret.
+//! Parses URLs, secrets, `http_config` and `tls_config`. Error messages never include secrets.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -14,7 +14,7 @@ use crate::receivers::Endpoint;
 use crate::receivers::file::address;
 use crate::receivers::settings::ConfigError;
 
-/// Go accepts these in a URL, and encodes them itself.
+/// Characters to percent-encode in a URL. Go accepts them unencoded and encodes them itself.
 const UNSAFE: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'<')
@@ -24,7 +24,8 @@ const UNSAFE: &AsciiSet = &CONTROLS
     .add(b'^');
 
 impl<'f> Reader<'f> {
-    /// The setting `name`, or the text of the file in `name_file`. It is empty after a fault.
+    /// Returns the setting `name`, or the contents of the file in `name_file`. An unreadable file
+    /// is recorded as the integration's fault, and gives an empty string.
     pub(super) fn secret(
         &mut self,
         scope: Scope<'f>,
@@ -49,7 +50,7 @@ impl<'f> Reader<'f> {
         }
     }
 
-    /// The URL in the setting `name`, with the `http_config` that applies.
+    /// Builds an endpoint from the URL in the setting `name` and the applicable `http_config`.
     pub(super) fn endpoint(
         &mut self,
         scope: Scope<'f>,
@@ -66,7 +67,8 @@ impl<'f> Reader<'f> {
         if let Err(reason) = &url {
             let reason = format!("{name}: {reason}");
             match scope.get(name).filter(|node| node.place.text == text) {
-                // Alertmanager prints its secrets so, and loads what it has printed.
+                // Do not reject `<secret>`: Alertmanager prints secrets that way, and can load its
+                // own output.
                 Some(node) if !text.starts_with("http") && text != "<secret>" => {
                     return Err(ConfigError::at(node, reason));
                 }
@@ -146,7 +148,7 @@ impl<'f> Reader<'f> {
         Some(header)
     }
 
-    /// Reads the `tls_config` in a scope.
+    /// Builds the TLS configuration from the `tls_config` in `scope`.
     pub(super) fn trust(&mut self, scope: Scope<'f>) -> Result<Trust, ConfigError> {
         let Some(node) = scope.get("tls_config") else {
             return Ok(Trust::System);
@@ -175,7 +177,7 @@ fn basic(login: &[u8]) -> String {
     format!("Basic {}", BASE64_STANDARD.encode(login))
 }
 
-/// Takes `user:password` out of a URL.
+/// Splits a URL into the URL without credentials and its decoded `user:password`, if any.
 fn without_login(url: &str) -> (String, Option<Vec<u8>>) {
     let split = url.split_once("://").and_then(|(scheme, rest)| {
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));

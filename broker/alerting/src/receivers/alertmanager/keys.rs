@@ -1,17 +1,17 @@
-//! The settings of Alertmanager up to 0.34, by what becomes of them.
+//! The settings of Alertmanager up to 0.34, classified as supported, ignored or rejected.
 
 use streamgauge_common::yaml::{Kind, Node, items};
 
 use crate::receivers::settings::{ConfigError, Notes, Settings, scalar};
 
-/// The keys of one mapping. Spaces separate the names in each list.
+/// The keys allowed in one YAML mapping. Each list is a string of space-separated names.
 pub(super) struct Keys {
     /// The prefix of the keys' defaults in `global`.
     pub prefix: &'static str,
     read: &'static str,
-    /// Templates for the content of messages.
+    /// The keys whose values are templates for message content.
     pub content: &'static str,
-    /// These get a warning.
+    /// Unsupported keys that only cause a warning.
     ignored: &'static str,
     refused: &'static str,
     remedy: &'static str,
@@ -76,7 +76,7 @@ pub(super) const TLS: Keys = Keys {
     ..NONE
 };
 
-/// `kind` is the name before `_configs`.
+/// Returns the keys of an integration type, such as `slack` for `slack_configs`.
 pub(super) fn of_kind(kind: &str) -> Option<&'static Keys> {
     Some(match kind {
         "webhook" => &Keys {

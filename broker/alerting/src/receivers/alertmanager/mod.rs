@@ -1,9 +1,9 @@
 //! Reads `global`, `templates` and `receivers` of an `alertmanager.yml`.
 //!
-//! Each integration becomes a receiver of the notifier, with its own groups and retries. What is
-//! not supported is an error if a notification needs it to arrive, and a warning otherwise. What
-//! Alertmanager notices only when it sends, such as a missing file, is the integration's *fault*:
-//! a warning now, and the failure of each attempt.
+//! Each integration becomes a receiver of the notifier, with its own groups and retries. An
+//! unsupported setting is an error if delivery depends on it, and a warning otherwise. A problem
+//! that Alertmanager detects only when sending, such as a missing file, is the integration's
+//! *fault*: it causes a warning on load, and fails every delivery attempt.
 
 mod connection;
 mod keys;
@@ -35,11 +35,11 @@ struct Reader<'f> {
     notes: &'f mut Notes,
     global: Settings<'f>,
     library: Arc<Library>,
-    /// The one that is being read.
+    /// The integration currently being parsed.
     integration: Integration,
 }
 
-/// The settings of an integration, over those of `global` that begin with `prefix`.
+/// An integration's settings, falling back to the `global` settings that begin with `prefix`.
 #[derive(Clone, Copy)]
 struct Scope<'f> {
     node: &'f Node,
@@ -49,7 +49,7 @@ struct Scope<'f> {
 }
 
 impl<'f> Scope<'f> {
-    /// An empty text counts as missing.
+    /// Returns a setting without falling back to `global`. An empty string counts as missing.
     fn own(&self, name: &str) -> Option<&'f Node> {
         self.own.get(name).filter(|node| scalar(node) != Some(""))
     }
@@ -79,7 +79,8 @@ impl<'f> Scope<'f> {
     }
 }
 
-/// Adds the integrations to `receivers`. The result also has the receivers with errors.
+/// Parses the integrations into `receivers`, and returns their names by receiver. The result
+/// includes receivers that have errors.
 pub(super) fn read<'f>(
     file: Settings<'f>,
     receivers: &mut Receivers,
@@ -138,7 +139,7 @@ pub(super) fn read<'f>(
 }
 
 impl<'f> Reader<'f> {
-    /// Notes each setting of a mapping that is unknown or not supported.
+    /// Creates the scope for a mapping, and reports its unknown and unsupported settings.
     fn scope(&mut self, node: &'f Node, keys: &Keys) -> Scope<'f> {
         Scope {
             node,
@@ -160,8 +161,9 @@ impl<'f> Reader<'f> {
         self.integration.fault.get_or_insert(fault);
     }
 
-    /// Returns the names of its integrations. As in Alertmanager, they have the kind and the index,
-    /// so that none takes over the state of another kind after an edit.
+    /// Parses a receiver's integrations into `all`, and returns their names. As in Alertmanager, a
+    /// name includes the kind and index, so that after an edit no integration inherits another
+    /// kind's state.
     fn receiver(&mut self, name: &str, scope: Scope<'f>, all: &mut Receivers) -> Vec<String> {
         let mut found = Vec::new();
         for (key, list) in scope.own.0 {
@@ -309,7 +311,7 @@ impl<'f> Reader<'f> {
         Ok(Email {
             host: host.trim_matches(['[', ']']).to_owned(),
             port,
-            // Each message gets these two from their templates.
+            // `from` and `to` are rendered from their templates for each message.
             from: String::new(),
             to: Vec::new(),
             login: user.zip(password),
@@ -321,7 +323,7 @@ impl<'f> Reader<'f> {
     }
 }
 
-/// Only Alertmanager has a list of receivers.
+/// Whether the file is an `alertmanager.yml`, the only format in which `receivers` is a list.
 pub(super) fn is_its_file(file: Settings<'_>) -> bool {
     file.get("receivers")
         .is_some_and(|node| matches!(node.kind, Kind::List(_)))

@@ -1,5 +1,4 @@
-//! Reads the files in `templates` and the templates of an integration, and warns of those that
-//! cannot run.
+//! Parses the files in `templates` and each integration's templates, and warns of invalid ones.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +37,7 @@ pub(super) fn library(patterns: &[Node], files: &mut dyn Files, notes: &mut Note
                 return library;
             }
             match Template::parse(&text, &mut library) {
-                // Go names a file's own text after the file.
+                // As in Go, text outside any `define` becomes a template named after the file.
                 Ok(own) => {
                     let name = name.rsplit('/').next().unwrap_or_default();
                     library.entry(name.to_owned()).or_insert(own);
@@ -62,7 +61,7 @@ impl<'f> Reader<'f> {
         }
     }
 
-    /// A setting that says who gets a message, and so has no default.
+    /// Parses the template of an addressing setting. There is no default, so an error is a fault.
     pub(super) fn address(&mut self, name: &str, text: &str, scope: Scope<'f>) {
         let node = scope.get(name).unwrap_or(scope.node);
         match self.template(name, text, node) {
@@ -71,7 +70,8 @@ impl<'f> Reader<'f> {
         }
     }
 
-    /// The files in `templates` can replace Alertmanager's defaults, such as `slack.default.text`.
+    /// Returns the content for an unset setting if a file in `templates` redefines its Alertmanager
+    /// default, such as `slack.default.text`.
     fn redefined_default(&mut self, kind: &str, name: &str, node: &Node) -> Option<Content> {
         let own = format!("{kind}.default.{}", name.replace('_', ""));
         let own = own.replace("clienturl", "clientURL");
@@ -81,7 +81,7 @@ impl<'f> Reader<'f> {
         self.text(name, &format!("{{{{ template {defined:?} . }}}}"), node)
     }
 
-    /// A list or a mapping keeps the entries that can run.
+    /// Parses a content setting. Invalid entries of a list or mapping are dropped.
     fn setting(&mut self, name: &str, node: &Node) -> Option<Content> {
         match &node.kind {
             Kind::Null => None,
@@ -102,7 +102,7 @@ impl<'f> Reader<'f> {
                     } else if let Some(content) = self.setting(&key.text, value) {
                         map.insert(key.text.clone(), content);
                     } else if LISTS.contains(&name) && !matches!(value.kind, Kind::Null) {
-                        // The service could refuse the whole message for an incomplete item.
+                        // Drop the incomplete item, or the service could reject the whole message.
                         return None;
                     }
                 }
@@ -128,7 +128,7 @@ impl<'f> Reader<'f> {
     fn template(&mut self, name: &str, text: &str, node: &Node) -> Result<Content, String> {
         let template = Template::parse(text, &mut Library::new())?;
         template.check(&self.library)?;
-        // The template is kept, since it may work for real alerts.
+        // If a trial rendering fails, only warn, since the template may work for real alerts.
         if let Err(reason) = try_out(&template, &self.library) {
             let reason = format!(
                 "{name}: the template fails for a sample alert, and then the default is used: \
@@ -140,7 +140,7 @@ impl<'f> Reader<'f> {
     }
 }
 
-/// The mail's own structure decides its `Content-Type` and the like.
+/// Whether users may set this mail header. `Content-*` headers follow from the MIME structure.
 fn is_header(name: &str) -> bool {
     HeaderName::new_from_ascii(name.to_owned()).is_ok()
         && !name.to_ascii_lowercase().starts_with("content-")

@@ -1,4 +1,4 @@
-//! The generations that a data directory has had, and those that it has seen of other brokers.
+//! The generation history of this data directory, and the latest generation seen from each peer.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 use streamgauge_process::ids::base64;
 use uuid::Uuid;
 
-/// The number of runs kept. A peer that has missed them all cannot validate the directory.
+/// The number of broker runs kept. A peer that has missed them all cannot validate the directory.
 const RUNS_MAX: usize = 32;
 
-/// A moment in the life of a data directory.
+/// Identifies one saved state of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Generation {
     /// Counts the starts of the broker.
     run: u64,
-    /// Random. A restored copy counts the same runs again, but with other ids.
+    /// A random id for the run. A restored copy repeats run numbers, but with different ids.
     #[serde(with = "base64")]
     run_id: Uuid,
     /// Counts the saves within the run.
@@ -32,7 +32,7 @@ struct Seen {
 pub struct History {
     /// The last generation of each run, the oldest first.
     runs: Vec<Generation>,
-    /// By node id.
+    /// The latest generation that each peer has announced, keyed by node id.
     seen: BTreeMap<i32, Seen>,
 }
 
@@ -41,7 +41,7 @@ impl History {
         self.runs.is_empty()
     }
 
-    /// Begins the next generation. Other brokers may hear of it only after the history is durable.
+    /// Starts and returns the next generation. Announce it only after the history is durable.
     pub fn advance(&mut self, run_id: Uuid) -> Generation {
         let last = self.runs.last().copied();
         let (run, step) = match last {
@@ -58,8 +58,8 @@ impl History {
         next
     }
 
-    /// Whether the directory has been at the generation that a peer has seen. If not, the directory
-    /// is a copy from before that generation.
+    /// Whether this directory has reached `seen`, the generation that a peer recorded for it. If
+    /// not, the directory is a copy from before that generation.
     pub fn includes(&self, seen: Generation) -> bool {
         match self.runs.iter().find(|own| own.run == seen.run) {
             Some(own) => own.run_id == seen.run_id && own.step >= seen.step,
@@ -77,7 +77,7 @@ impl History {
         self.seen.clear();
     }
 
-    /// Notes a peer's generation. Returns whether it is of another run than the last one.
+    /// Records a peer's generation if it is newer. Returns true if it belongs to a new run.
     pub fn note(&mut self, peer: i32, directory_id: Uuid, generation: Generation) -> bool {
         let last = self.seen(peer, directory_id);
         if last.is_some_and(|last| (last.run, last.step) >= (generation.run, generation.step)) {

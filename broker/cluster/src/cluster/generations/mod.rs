@@ -4,9 +4,9 @@
 //! So a directory also has a generation, which advances at each start and every few seconds. The
 //! broker makes each generation durable and then announces it to its peers, which save it too.
 //!
-//! A starting broker asks each peer for the last generation that the peer has seen, and takes no
-//! Raft messages from a peer that has not answered. If the directory has never been at that
-//! generation, the broker ends. Copies of all brokers from one moment agree with each other.
+//! A starting broker requests from each peer the last generation that the peer has seen of it, and
+//! accepts no Raft messages from a peer that has not responded. If the directory has never reached
+//! that generation, the broker exits. Copies of all brokers from one moment agree with each other.
 
 mod history;
 
@@ -31,7 +31,7 @@ use super::Cluster;
 use super::request::{GENERATION, decode_json, encode_json};
 use crate::controller::Controller;
 
-/// The file in the data directory, in JSON.
+/// The JSON file in the data directory that stores the `History`.
 const FILE_NAME: &str = "generations";
 
 const ADVANCE_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,21 +46,22 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 struct Request {
     #[serde(with = "base64")]
     directory_id: Uuid,
-    /// `None` until the peer has answered once, so that a copy cannot overwrite what it has seen.
+    /// The sender's generation. `None` until the peer has responded once, so that an old copy
+    /// cannot overwrite the generation that the peer has recorded.
     generation: Option<Generation>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Answer {
-    /// The directory of the broker that answers.
+    /// The directory id of the responding broker.
     #[serde(with = "base64")]
     directory_id: Uuid,
-    /// The last generation that it had seen of the directory in the request.
+    /// The last generation that the responding broker had recorded for the requester's directory.
     seen: Option<Generation>,
 }
 
-/// Makes the directory of a stopped broker forget what it has seen of others. The directories that
-/// remain for a recovery may be copies from different times, and must not refuse each other.
+/// Clears the peers' generations in a stopped broker's directory. The directories that remain for a
+/// recovery may be copies from different times, and must not reject each other.
 pub fn forget_peers(disk: &dyn Disk, directory: &Path) -> Result<(), CheckpointError> {
     let path = directory.join(FILE_NAME);
     let mut history = read(disk, &path)?;
@@ -83,7 +84,7 @@ fn read(disk: &dyn Disk, path: &Path) -> Result<History, CheckpointError> {
     })
 }
 
-/// This broker's part in the exchange.
+/// This broker's state for exchanging generations with its peers.
 pub(super) struct Generations {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -93,13 +94,13 @@ pub(super) struct Generations {
     state: Mutex<State>,
     /// The last generation that this process has made durable.
     durable: watch::Sender<Option<Generation>>,
-    /// Asks for a save before the interval is over.
+    /// Triggers a save before `ADVANCE_INTERVAL` has elapsed.
     save_soon: Notify,
 }
 
 struct State {
     history: History,
-    /// The peers that were known at the start and have not answered since.
+    /// The peers that were known at startup and have not responded yet.
     awaited: BTreeSet<i32>,
     has_answer: bool,
     is_outdated: bool,
@@ -153,7 +154,7 @@ impl Cluster {
         })
     }
 
-    /// Answers the payload if it is a peer's request about its generation.
+    /// Handles a peer's generation request. Returns `None` if `payload` is another kind of request.
     pub fn serve_generation(&self, from: i32, payload: &[u8]) -> Option<Bytes> {
         let request: Request = decode_json(GENERATION, payload)?;
         let generations = self.generations.get()?;
@@ -180,7 +181,7 @@ impl Generations {
         !state.is_outdated && (state.awaited.is_empty() || clock::steady_ms() >= self.grace_ends_ms)
     }
 
-    /// The brokers to ask; none before a new directory has joined the cluster.
+    /// Returns the peers to query, or none while a new directory has not joined the cluster.
     fn peers(&self, cluster: &Cluster, controller: &Controller) -> BTreeSet<i32> {
         let has_begun = !self.state().history.is_empty();
         controller.read(|image| {
@@ -195,10 +196,10 @@ impl Generations {
 
     /// Announces each generation to the connected peers. Returns if the directory is outdated.
     async fn announce(&self, cluster: &Cluster, controller: &Controller) {
-        // A new connection changes this broker's table.
+        // Watch this broker's leader table, because each new connection changes it.
         let (mut table, mut metadata) = (cluster.table.subscribe(), controller.changes());
         let mut durable = self.durable.subscribe();
-        // The peers that have answered, with the generation that each was sent.
+        // The peers that have responded, each with the last generation sent to it.
         let mut told = BTreeMap::new();
         while !self.state().is_outdated {
             table.mark_unchanged();
@@ -234,7 +235,8 @@ impl Generations {
         }
     }
 
-    /// Returns the peer and the generation if the peer has answered, and knows of no later one.
+    /// Sends `generation` to a peer, and checks the generation that the peer has recorded. Returns
+    /// `None` if the request fails, or if the response shows that this directory is outdated.
     async fn exchange(
         &self,
         cluster: &Cluster,
@@ -249,9 +251,9 @@ impl Generations {
         let request = encode_json(GENERATION, &request);
         let answer = cluster.peers()?.request(peer, request, ANSWER_TIME_MAX);
         let answer = answer.await.ok()?;
-        // A peer that cannot read the request has seen nothing.
+        // Treat an unparsable response as from a peer that has recorded no generation.
         let answer = serde_json::from_slice::<Answer>(&answer).ok();
-        // A peer on a replaced directory must not make this broker exit.
+        // Ignore a peer that runs on a replaced directory, so that it cannot make this broker exit.
         let known = controller.read(|image| image.directory_of(peer));
         let answer = answer.filter(|Answer { directory_id, .. }| {
             known.is_none_or(|known| {
@@ -279,7 +281,7 @@ impl Generations {
 
     /// Advances the generation, and saves it with those of the peers. Never returns.
     async fn advance(&self, cluster: &Cluster) {
-        // A copy that is refused stays as it is, however often it is started.
+        // Save nothing until a peer accepts the directory, so that a rejected copy never changes.
         while !self.state().has_answer {
             self.save_soon.notified().await;
         }
@@ -289,7 +291,8 @@ impl Generations {
         let (run_id, mut was_failing) = (ids::new_id(), false);
         loop {
             let is_first = self.durable.borrow().is_none();
-            // When the disk is low on space, its reserve is kept for more urgent writes.
+            // Skip periodic saves on a nearly full disk, to keep its reserve for more urgent
+            // writes.
             if is_first || !cluster.space.get().is_some_and(|space| space.is_low()) {
                 let saved = self.save_next(run_id).await;
                 if let (Err(error), false) = (&saved, was_failing) {

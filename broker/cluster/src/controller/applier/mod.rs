@@ -1,4 +1,4 @@
-//! Follows the metadata log on every broker: keeps image, registry and shards in step with it.
+//! Applies the metadata log to each broker's image, topic registry and shards.
 
 mod read;
 mod side_topics;
@@ -32,24 +32,23 @@ use super::shared_image::SharedImage;
 use super::snapshot::{Contents, Step};
 use super::writer::ControllerError;
 
-/// How often a read of the metadata log is tried that fails. A log that is being replaced cannot be
-/// read for a moment.
+/// How many times a failed read of the metadata log is retried. A log that is being replaced is
+/// briefly unreadable.
 const READ_ATTEMPTS_MAX: u32 = 10;
 const READ_RETRY: Duration = Duration::from_millis(200);
 
 /// Maximum number of partitions per shard that are being opened at the same time.
 const OPENINGS_PER_SHARD_MAX: usize = 32;
 
-/// Many tasks go through all topics at each notification of a change, so a burst of changes would
-/// cost their number squared. After a notification, the next one therefore waits this long for each
-/// full hundred topics, up to the maximum. The image itself is always current.
+/// The pause between two change notifications, for each full hundred topics, up to
+/// `NOTIFY_PAUSE_MAX`. Many tasks scan all topics on each notification, so a burst of changes would
+/// otherwise take quadratic time. The image itself is always current.
 const NOTIFY_PAUSE: Duration = Duration::from_millis(25);
 const NOTIFY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Whether a record makes or removes files. Such a record must be saved as committed before it
-/// takes effect. Otherwise, after a restart, an earlier record could be applied again and take the
-/// wrong files for its own: a topic may have the name of a deleted one, and a replica may have come
-/// back.
+/// Whether a step creates or removes files. Its commit must be persisted before it takes effect.
+/// Otherwise, after a restart, an earlier record could be replayed against the wrong files: a topic
+/// may reuse the name of a deleted one, and a removed replica may have been added again.
 fn has_effects(step: &Step) -> bool {
     match step {
         Step::Apply(record) => matches!(
@@ -63,7 +62,7 @@ fn has_effects(step: &Step) -> bool {
                 | MetadataRecord::PartitionReassigning { .. }
                 | MetadataRecord::PartitionReassigned { .. }
         ),
-        // The records before a snapshot are about to be removed.
+        // A snapshot counts too, because the records before it are about to be removed.
         Step::Replace(_) | Step::Confirm(_) => true,
         Step::Pass => false,
     }
@@ -81,7 +80,7 @@ pub struct Applier {
     version: watch::Sender<u64>,
     applied: watch::Sender<i64>,
     contents: watch::Sender<Contents>,
-    /// Asks for the files of deleted topics to be removed.
+    /// Notified to request removal of the files of deleted topics.
     pub(super) tidying: Arc<Notify>,
     pub(super) member: Member,
 }
@@ -114,11 +113,11 @@ impl Applier {
         }
     }
 
-    /// Builds the image from what is known to be committed. The partitions that it names are opened
-    /// later, by `run`, so that the metadata's own group can answer other brokers meanwhile.
+    /// Builds the image from the records known to be committed. `run` opens its partitions later,
+    /// so that the metadata Raft group can respond to other brokers meanwhile.
     ///
-    /// Returns the offset up to which the image is complete. That is 0 if this broker has taken up
-    /// a log that begins with a snapshot, and does not have the whole snapshot yet.
+    /// Returns the offset up to which the image is complete. That is 0 if the local log begins with
+    /// a snapshot that this broker has not fully received yet.
     pub(super) fn read_image(&mut self) -> Result<i64, ControllerError> {
         loop {
             let steps = self.log.read()?;
@@ -185,7 +184,7 @@ impl Applier {
             if steps.iter().any(has_effects)
                 && let Err(error) = self.log.log().save_commit().await
             {
-                // The disk is full. The records take effect now, and perhaps once more after a
+                // The disk is full. Apply the records anyway; they may be applied again after a
                 // restart.
                 logging::warn!(%error, "what is committed of the metadata could not be saved");
             }
@@ -200,7 +199,7 @@ impl Applier {
         }
     }
 
-    /// Wakes those who follow the metadata. Returns the earliest time to do so again.
+    /// Notifies the subscribers of a metadata change. Returns the earliest time to notify again.
     fn notify(&self) -> Instant {
         self.version.send_modify(|version| *version += 1);
         let hundreds = self.image.read(|image| image.topics().count()) / 100;
@@ -208,7 +207,7 @@ impl Applier {
         Instant::now() + pause.min(NOTIFY_PAUSE_MAX)
     }
 
-    /// Says how far the image goes and what the log holds.
+    /// Publishes the applied offset and the summary of the log's contents.
     fn publish(&self) {
         if let Some(offset) = self.log.complete_to() {
             self.applied.send_replace(offset);
@@ -235,8 +234,8 @@ impl Applier {
         }
     }
 
-    /// Applies one committed record: what it names is opened before the image shows it, and
-    /// removed after the image has forgotten it.
+    /// Applies one committed record. Partitions are opened before they appear in the image, and
+    /// deleted only after they have been removed from it.
     async fn take_effect(&mut self, record: MetadataRecord) {
         let removed = match &record {
             MetadataRecord::Topic { .. } => {
@@ -327,9 +326,9 @@ impl Applier {
         self.open_topics(&topics).await;
     }
 
-    /// Opens the replicas of these topics that belong to this broker, a bounded number of
-    /// partitions at a time: enough for the shards to work side by side, and few enough that they
-    /// also get to the messages of other brokers.
+    /// Opens this broker's replicas of these topics, a bounded number of partitions at a time:
+    /// enough for the shards to work in parallel, and few enough that they still handle other
+    /// brokers' messages.
     async fn open_topics(&self, topics: &[Arc<Topic>]) {
         for topic_id in topics.iter().map(|topic| topic.topic_id) {
             self.placed
@@ -384,7 +383,7 @@ impl Applier {
             .open(topic, key, config, members, ids, joins_after)
     }
 
-    /// Registers the next topic if all of its slots are there.
+    /// Registers the next topic if `slots` has an entry for each of its partitions.
     fn register_opened(&self, next: &mut std::slice::Iter<'_, Arc<Topic>>, slots: &mut Vec<Slot>) {
         let is_complete = |topic: &Arc<Topic>| topic.partitions.len() <= slots.len();
         let Some(topic) = next.as_slice().first().filter(|topic| is_complete(topic)) else {
@@ -416,16 +415,17 @@ impl Applier {
         }
     }
 
-    /// Removes the files of topics that are gone. This is left to the applier, because it opens a
-    /// topic's partitions before the image shows the topic. It waits, because the files of a topic
-    /// that is opened meanwhile would be taken for strays.
+    /// Removes the files of deleted topics. The applier must do this, because it opens a topic's
+    /// partitions before the image shows the topic. It waits for the removal, because the files of
+    /// a topic opened meanwhile would be mistaken for strays.
     async fn remove_strays(&self) {
-        // The metadata log is no topic of the image, but its votes must stay.
+        // The metadata log is not a topic in the image. Admit it explicitly to keep its Raft votes.
         let topic_id = super::METADATA_TOPIC_ID;
         self.placed
             .tell_witnesses(|| WitnessEvent::Admit { topic_id });
         self.placed.tell_witnesses(|| WitnessEvent::ForgetStrays);
-        // Where case is ignored, a directory may be listed under another spelling.
+        // Also match by topic id: a case-insensitive file system may list a directory under another
+        // spelling.
         let both = |name: &str, id| [name.to_owned(), streamgauge_process::ids::to_base64(id)];
         let mut topics: HashSet<String> = self.image.read(|image| {
             let topics = image.topics();
@@ -491,15 +491,15 @@ impl Applier {
             topic_id,
             partitions: topic.partition_count(),
         });
-        // One at a time, so that the file system keeps serving others. Only the names are waited
-        // for; the disk frees large files later.
+        // Delete one at a time, so that the file system keeps serving others. This waits only until
+        // the file names are removed; large files are freed later.
         for partition in topic.handles() {
             partition.delete(None).await;
         }
     }
 
-    /// A partition is to get other replicas. An open replica here is told so. If there is none and
-    /// this broker is among the new replicas, one is opened.
+    /// Starts a partition's reassignment locally. An open replica gets the new target. If there is
+    /// none and this broker is in `target`, a replica is opened.
     async fn take_up(&self, topic_id: Uuid, index: i32, target: &[i32], witness: Option<i32>) {
         let (Some(mut topic), Some(handle)) =
             (self.declared(topic_id), self.topics.by_id(topic_id))
@@ -511,7 +511,7 @@ impl Applier {
             partition.assign(target_of(&topic, index));
             return;
         }
-        // There is no open replica here; perhaps it failed to open earlier, and is tried again now.
+        // No replica is open here. Open one if it is assigned, even if an earlier attempt failed.
         if !target.contains(&self.placed.config.node_id) {
             return;
         }
@@ -547,7 +547,7 @@ impl Applier {
         }
     }
 
-    /// A partition has its new replicas. If the one here is not among them, it is removed.
+    /// Completes a reassignment locally: removes this broker's replica if it is no longer assigned.
     async fn give_up(&self, topic_id: Uuid, index: i32) {
         let (Some(topic), Some(handle)) = (self.declared(topic_id), self.topics.by_id(topic_id))
         else {
@@ -561,9 +561,8 @@ impl Applier {
         if let Some(partition) = &partition
             && partition.view().has_come_after(epoch)
         {
-            // This broker applies the record once more, because it had not saved before a restart
-            // that the record was committed. The replica here is newer: a later record brings it
-            // back.
+            // Keep the replica, since a later record added it again. This record is being replayed
+            // because its commit had not been persisted before a restart.
             return;
         }
         self.topics.set_slot(&handle, index, Slot::Elsewhere);
@@ -571,8 +570,8 @@ impl Applier {
             logging::info!(topic = %handle.name, partition = index, "replica moved away");
             partition.delete(Some(epoch)).await;
         } else {
-            // The replica could not be opened. The shard removes the files before it is asked to
-            // open another replica.
+            // The replica could not be opened, so only remove its files. The shard does that before
+            // it handles any later request to open a replica.
             self.remove_files(&topic, PartitionKey { topic_id, index });
         }
     }
@@ -604,7 +603,8 @@ impl Applier {
             let mut configs = implied_retention::implied(jobs, &layers, topic);
             configs.extend(ConfigMap::clone(&topic.configs));
             let (mut resolved, refused) = TopicConfig::resolve_valid(&configs, &layers);
-            // A tiered log deletes only what the store has.
+            // A tiered log need not wait for jobs: it deletes only records that the remote store
+            // has.
             resolved.awaits_jobs =
                 !resolved.tiering.uploads() && implied_retention::awaits_jobs(jobs, &layers, topic);
             (resolved, refused)

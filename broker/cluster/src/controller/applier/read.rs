@@ -38,13 +38,14 @@ impl MetadataReader {
         self.replay.contents()
     }
 
-    /// The offset up to which an image is complete that has taken all steps; `None` if it needs a
-    /// snapshot first.
+    /// The offset up to which the image is complete once all returned steps are applied. `None` if
+    /// a snapshot is needed first.
     pub fn complete_to(&self) -> Option<i64> {
         (!self.replay.is_behind()).then_some(self.next)
     }
 
-    /// The steps that the next committed records lead to; empty if there are no more.
+    /// Reads the next committed records, and returns the steps to apply. Empty if there are no
+    /// more.
     pub fn read(&mut self) -> Result<Vec<Step>, ControllerError> {
         let view = self.log.view();
         let end = view.high_watermark();

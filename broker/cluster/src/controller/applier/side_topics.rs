@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::controller::image::Image;
 use crate::controller::topic_configs::TopicConfigs;
 
-/// By the id of the job's derived topic.
+/// The names of each job's side topics, keyed by the id of its derived topic.
 #[derive(Default)]
 pub(super) struct SideTopics(BTreeMap<Uuid, Vec<String>>);
 
@@ -25,8 +25,8 @@ impl SideTopics {
         self.0.values().flatten().any(|name| name == topic)
     }
 
-    /// Takes a topic's configs, or `None` if it was deleted. Returns the side topics that it had
-    /// and has.
+    /// Updates a job's side topics from its topic's configs, which are `None` if the topic was
+    /// deleted. Returns both the previous and the new side topics.
     pub fn update(&mut self, topic_id: Uuid, configs: Option<&TopicConfigs>) -> Vec<String> {
         let job = configs.and_then(|configs| catalogue::declaration(configs.job()?));
         let sides = job

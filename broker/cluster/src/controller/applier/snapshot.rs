@@ -1,4 +1,4 @@
-//! Goes on from a snapshot, when the log no longer holds what this broker has missed.
+//! Catches up from a snapshot when the log no longer holds the records that this broker missed.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::controller::image::{Image, Topic};
 use crate::controller::record::MetadataRecord;
 
 impl Applier {
-    /// Replaces the image by a later one. Partitions that have come are opened before, and those
-    /// that have gone are removed after it, as when each record is applied by itself.
+    /// Replaces the image with a later one. New partitions are opened before the swap, and deleted
+    /// ones are removed after it, as when each record is applied by itself.
     ///
-    /// A replica may have been removed and added again meanwhile. It stays: it has forgotten
-    /// nothing, and the group's leader heeds it from the new assignment on.
+    /// A replica that was removed and added again meanwhile is kept: it has lost no state, and the
+    /// group's leader accepts it from the new assignment on.
     pub(super) async fn go_on_from(&mut self, image: Image) {
         logging::info!("the metadata log begins later than what is known here; taking a snapshot");
         for gone in self.topics.all() {
@@ -25,8 +25,8 @@ impl Applier {
                     .await;
             }
         }
-        // The defaults of topics must hold before a topic is opened, or retention could take
-        // records that are to stay.
+        // Apply the brokers' topic defaults before opening any topic, or retention could delete
+        // records that must be kept.
         self.image.change(|known| known.take_broker_configs(&image));
         self.side_topics = SideTopics::of(&image);
         let topics = image.topics().cloned();
@@ -50,8 +50,8 @@ impl Applier {
         }
     }
 
-    /// Opens the partitions of a known topic that have come to this broker, and tells the others
-    /// which members they are to have.
+    /// Opens the partitions of an existing topic that are newly assigned to this broker, and
+    /// updates the target membership of those already open.
     async fn take_up_all(&self, topic: &Topic) {
         let Some(handle) = self.topics.by_id(topic.topic_id) else {
             return;
@@ -64,7 +64,7 @@ impl Applier {
             }
             let is_ours = replicas.contains(&self.placed.config.node_id);
             if !is_ours && index < known {
-                // What may be left of a replica is removed later.
+                // `give_up_all` later removes any remains of a local replica.
                 continue;
             }
             let slot = match is_ours {
@@ -87,7 +87,7 @@ impl Applier {
         }
     }
 
-    /// Removes the replicas of a topic that have left this broker.
+    /// Removes this broker's replicas of a topic that are no longer assigned to it.
     async fn give_up_all(&self, topic: &Topic) {
         let Some(handle) = self.topics.by_id(topic.topic_id) else {
             return;

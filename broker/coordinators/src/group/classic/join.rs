@@ -7,7 +7,8 @@ use crate::group::member::{JoinRequest, Member};
 use streamgauge_protocol::error::ErrorCode;
 
 impl ClassicGroup {
-    /// A member asks to be in the next generation.
+    /// Handles a JoinGroup request. The reply goes to `effects`, at once or when the join phase
+    /// ends.
     pub fn join(&mut self, request: JoinRequest, token: Token, now_ms: i64, effects: &mut Effects) {
         if let Err(error) = self.check_join(&request) {
             self.refuse_join(error, request.member_id, token, now_ms, effects);
@@ -32,7 +33,7 @@ impl ClassicGroup {
         effects: &mut Effects,
     ) {
         if error == ErrorCode::GroupMaxSizeReached {
-            // A member that does not fit loses its place, and its id with it.
+            // The group is full, so remove the member and clear its id.
             self.pending_members.remove(&member_id);
             self.remove_member(&member_id, effects);
             if self.state == GroupState::PreparingRebalance {
@@ -56,8 +57,8 @@ impl ClassicGroup {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         let is_pending = self.pending_members.contains_key(&request.member_id);
-        // Pending ids were given to dynamic members only, so no static member may come back with
-        // one.
+        // Only dynamic members get pending ids, so a static member with one must still be
+        // validated.
         if request.member_id.is_empty() || is_pending && request.group_instance_id.is_none() {
             return Ok(());
         }
@@ -77,7 +78,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether all members and the protocols that they offer stay within their limit.
+    /// Whether the memory of all members and their protocols stays within its limit after this
+    /// join.
     fn has_room_for(&self, request: &JoinRequest) -> bool {
         let instance = request.group_instance_id.as_ref();
         let others = self.members.values().filter(|member| {
@@ -152,7 +154,7 @@ impl ClassicGroup {
             .get(&member_id)
             .is_some_and(|m| m.protocols == request.protocols);
         match self.state {
-            // The member may have missed the answer to its first join, so it gets the answer again.
+            // The member may have missed the response to its first join, so send it again.
             GroupState::CompletingRebalance if unchanged => {
                 self.answer_current(&member_id, is_leader, token, effects)
             }
@@ -248,8 +250,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A static member came back without its member id: it takes its old place under a new id
-    /// (KIP-345).
+    /// Replaces a static member that has rejoined without its member id, under a new id (KIP-345).
     pub(super) fn replace_static_member(
         &mut self,
         request: JoinRequest,
@@ -293,15 +294,15 @@ impl ClassicGroup {
         let record = self.metadata_record();
         let goes_on = self.state == GroupState::Stable && self.fits(&record);
         if goes_on && self.select_protocol() == self.protocol {
-            // Nothing changes for the others: store the new id and give it the old assignment,
-            // without a rebalance.
+            // The other members are unaffected: store the new id with the old assignment, without a
+            // rebalance.
             self.subscribed_topics = self.read_subscribed_topics();
             effects.records.push(record);
             let mut joined = self.joined(&member_id, was_leader && skips);
             joined.skip_assignment = was_leader && skips;
             if was_leader && !skips {
-                // A client of an older version would compute a new assignment if it saw itself as
-                // the leader. The old id keeps it from doing so.
+                // Return the old id as the leader, because an older client would compute a new
+                // assignment if it saw itself as the leader.
                 joined.leader = old_leader;
             }
             effects.joins.push((token, JoinReply::Joined(joined)));

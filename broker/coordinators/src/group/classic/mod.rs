@@ -10,9 +10,9 @@
 //!     +-----------------+------------- rebalance --------------- Stable <------+
 //! ```
 //!
-//! Requests that must wait (join, sync) are tokens of the caller; they come back in [`Effects`]
-//! with their reply. Time is an argument and timers are deadlines: call [`ClassicGroup::tick`] at
-//! or after [`ClassicGroup::next_deadline`].
+//! A request that must wait (join, sync) is identified by the caller's token, which is returned in
+//! [`Effects`] with its reply. Time is an argument and timers are deadlines: call
+//! [`ClassicGroup::tick`] at or after [`ClassicGroup::next_deadline`].
 
 mod join;
 mod rebalance;
@@ -30,22 +30,21 @@ use streamgauge_protocol::error::ErrorCode;
 /// Identifies a waiting request to the caller.
 pub use crate::coordinator::machine::Token;
 
-/// How long a member that waits in its first join is kept without a sign of life
-/// (`classicGroupNewMemberJoinTimeoutMs`).
+/// The session timeout of a new member during its first join (Kafka's
+/// `classicGroupNewMemberJoinTimeoutMs`).
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i64 = 5 * 60 * 1_000;
 
-/// Maximum number of member ids that are handed out and not yet used. Kafka has no such bound, so a
-/// client that asks in a loop and never comes back fills the memory there.
+/// The maximum number of member ids that are handed out and not yet used. Kafka has no such bound,
+/// so a client that keeps requesting ids without joining can exhaust its memory.
 const PENDING_MEMBERS_MAX: usize = 10_000;
 
 /// Maximum number of protocols that a member may offer. Clients offer one for each assignor that
 /// they are set up with, which are a handful.
 pub(super) const PROTOCOLS_MAX: usize = 100;
 
-/// Maximum memory for all members and the protocols that they offer, as a multiple of the largest
-/// record of a group. Consumers offer two or three protocols, and the record has the metadata of
-/// one. Kafka bounds only the record, so members that never finish a generation can fill the memory
-/// there.
+/// The memory limit for all members and their protocols, as a multiple of a group's maximum record
+/// size. Consumers offer two or three protocols, and the record has the metadata of one. Kafka
+/// bounds only the record, so members that never finish a rebalance can exhaust its memory.
 const HELD_RECORDS_MAX: usize = 4;
 
 /// The state of a group. Kafka's `Dead` is missing, because dead groups are removed.
@@ -73,11 +72,11 @@ impl GroupState {
     }
 }
 
-/// Answer to a join.
+/// The response to a JoinGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinReply {
     Joined(Joined),
-    /// With MEMBER_ID_REQUIRED, `member_id` is the id to come back with. Otherwise it is the
+    /// With MEMBER_ID_REQUIRED, `member_id` is the id to rejoin with. Otherwise it is the
     /// request's, or empty if the group is full.
     Failed {
         error: ErrorCode,
@@ -85,7 +84,7 @@ pub enum JoinReply {
     },
 }
 
-/// A member's place in a generation.
+/// The content of a successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     pub generation: i32,
@@ -94,7 +93,8 @@ pub struct Joined {
     pub leader: String,
     pub member_id: String,
     pub skip_assignment: bool,
-    /// Member id, instance id, metadata of the chosen protocol; only the leader gets them.
+    /// Each member's id, instance id and metadata for the chosen protocol. Only the leader gets
+    /// them.
     pub members: Vec<(String, Option<String>, Bytes)>,
 }
 
@@ -187,7 +187,7 @@ pub struct ClassicGroup {
     new_member_added: bool,
     join_timer: Option<JoinTimer>,
     sync_deadline_ms: Option<i64>,
-    /// Never later than the next timer; `tick` makes it exact.
+    /// A lower bound on the next timer's deadline. `tick` recomputes the exact value.
     wakeup_ms: i64,
     /// Topics that the members consume; `None` unless all are consumers with readable
     /// subscriptions.
@@ -298,13 +298,13 @@ impl ClassicGroup {
         self.members.values()
     }
 
-    /// Whether nobody is in the group nor about to join.
+    /// Whether the group has neither members nor pending members.
     pub fn is_unused(&self) -> bool {
         self.state == GroupState::Empty && self.pending_members.is_empty()
     }
 
-    /// Whether members may consume this topic. If the subscriptions of consumers cannot be read,
-    /// the answer is yes.
+    /// Whether members may be consuming this topic. True if the consumers' subscriptions are
+    /// unreadable.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),

@@ -108,7 +108,8 @@ impl ClassicGroup {
             self.remove_member(&member_id, effects);
         }
         if !self.elect_leader() && !self.members.is_empty() {
-            // Only absent static members are left; they keep their places until their sessions end.
+            // Only static members that have not rejoined are left. Keep them until their sessions
+            // expire.
             let at_ms = now_ms + self.rebalance_timeout_ms().max(1);
             self.set_join_timer(JoinTimer::Complete { at_ms });
             return;
@@ -116,7 +117,7 @@ impl ClassicGroup {
         self.start_generation(now_ms, effects);
     }
 
-    /// Makes sure that the leader is one of those who joined; false if nobody joined.
+    /// Ensures that the leader is a member that has rejoined. Returns false if none has.
     pub(super) fn elect_leader(&mut self) -> bool {
         let leader = self
             .leader

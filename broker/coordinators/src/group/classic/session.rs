@@ -30,8 +30,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes members, each named by member id, or by instance id alone (KIP-345). The answers are
-    /// in the same order.
+    /// Removes members, each named by member id, or by instance id alone (KIP-345). Returns a
+    /// result for each, in the same order.
     pub fn leave(
         &mut self,
         members: &[(String, Option<String>)],
@@ -100,7 +100,7 @@ impl ClassicGroup {
         }
     }
 
-    /// May this member commit offsets now? (`ClassicGroup.validateOffsetCommit`)
+    /// Checks that this member may commit offsets (Kafka's `ClassicGroup.validateOffsetCommit`).
     pub fn check_offset_commit(
         &mut self,
         member_id: &str,
@@ -126,8 +126,9 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// May a producer commit offsets for this member within a transaction? Yes for a group that
-    /// only stores offsets, and also while the group waits for the leader's assignment.
+    /// Checks that a producer may commit offsets for this member in a transaction. That is allowed
+    /// for a group that only stores offsets, and also while the group waits for the leader's
+    /// assignment.
     pub fn check_transactional_commit(
         &self,
         member_id: &str,
@@ -138,7 +139,7 @@ impl ClassicGroup {
             return Ok(());
         }
         if generation < 0 && member_id.is_empty() && instance.is_none() {
-            // Producers before KIP-447 do not say for which member they commit.
+            // Allow it: producers before KIP-447 do not identify the member for which they commit.
             return Ok(());
         }
         self.validate_member(member_id, instance)?;
@@ -183,8 +184,8 @@ impl ClassicGroup {
                 continue;
             };
             member.session_deadline_ms = None;
-            // A member that waits for an answer of the coordinator may be silent and still alive.
-            // New members do not get the benefit of this doubt.
+            // Keep a member that is waiting for a join or sync response, since it may be alive
+            // without sending heartbeats. A new member is removed regardless.
             let waits = member.awaiting_join.is_some() || member.awaiting_sync.is_some();
             if member.is_new || !waits {
                 self.remove_member(&member_id, effects);

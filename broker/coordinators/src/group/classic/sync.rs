@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use streamgauge_protocol::error::ErrorCode;
 
 impl ClassicGroup {
-    /// Answers a member with its assignment. The leader's request brings the assignments of all
-    /// members.
+    /// Handles a SyncGroup request, and replies with the member's assignment. The leader's request
+    /// carries the assignments of all members.
     pub fn sync(&mut self, request: SyncRequest, token: Token, now_ms: i64, effects: &mut Effects) {
         if let Err(error) = self.check_sync(&request) {
             effects.syncs.push((token, Err(error)));
@@ -70,8 +70,8 @@ impl ClassicGroup {
         let since_ms = std::mem::replace(&mut self.state_since_ms, now_ms);
         let record = self.metadata_record();
         if !self.fits(&record) {
-            // The group does what it would do if Kafka's log refused the record: the members get an
-            // error and may join again with less metadata.
+            // The record is too large. As in Kafka when the log rejects it, the members get an
+            // error and may rejoin with less metadata.
             self.state_since_ms = since_ms;
             self.fail_syncs(ErrorCode::UnknownServerError, now_ms, effects);
             self.prepare_rebalance(now_ms, effects);

@@ -26,7 +26,7 @@ pub(super) struct Inputs<'g> {
     pub members: Vec<(usize, &'g Partitions)>,
 }
 
-/// A topic's partition count, and the subscriptions that have it.
+/// For each topic: its partition count, and the indexes of the subscriptions that include it.
 type Topics = BTreeMap<Uuid, (i32, Vec<usize>)>;
 
 impl Assignor {
@@ -37,7 +37,7 @@ impl Assignor {
         }
     }
 
-    /// The assignor with this name, or with the name of this class of Kafka's.
+    /// Finds an assignor by its short name, or by the name of Kafka's class for it.
     pub fn named(name: &str) -> Option<Self> {
         match name.trim_start_matches("org.apache.kafka.coordinator.group.assignor.") {
             "uniform" | "UniformAssignor" => Some(Self::Uniform),
@@ -46,7 +46,7 @@ impl Assignor {
         }
     }
 
-    /// The target of each member, in their order.
+    /// Computes the target assignment of each member, in the order of `inputs.members`.
     pub(super) fn assign(self, inputs: &Inputs<'_>) -> Vec<Partitions> {
         let mut topics = Topics::new();
         for (at, subscription) in inputs.subscriptions.iter().enumerate() {
@@ -66,12 +66,12 @@ impl Assignor {
     }
 }
 
-/// The targets so far.
+/// The target assignments under construction, with an index by their size.
 struct Loads<'i> {
     inputs: &'i Inputs<'i>,
     topics: &'i Topics,
     targets: Vec<Partitions>,
-    /// For each subscription, its members with the sizes of their targets, the smallest first.
+    /// For each subscription, its members as pairs of target size and member index, smallest first.
     by_size: Vec<BTreeSet<(usize, usize)>>,
 }
 
@@ -122,7 +122,7 @@ impl<'i> Loads<'i> {
                 target.extend(valid.filter(|it| kept.insert(*it)))
             });
         }
-        // The topics that few members can take come first.
+        // Assign the topics with the fewest subscribers first.
         let mut topics = Vec::from_iter(self.topics);
         topics.sort_by_key(|(_, (_, subscriptions))| self.subscribers(subscriptions));
         for (topic, (count, _)) in topics {
@@ -134,7 +134,7 @@ impl<'i> Loads<'i> {
                 }
             }
         }
-        // Each move lowers the sum of the squared sizes, so this ends.
+        // This terminates, because each move lowers the sum of the squared target sizes.
         while self.balance() {}
         self.targets
     }
@@ -146,7 +146,7 @@ impl<'i> Loads<'i> {
         by_size.insert((self.targets[member].len(), member));
     }
 
-    /// The subscriber with the smallest target, and its size.
+    /// The target size and the index of the topic's subscriber with the fewest partitions.
     fn least_loaded(&self, topic: &Uuid) -> Option<(usize, usize)> {
         let subscriptions = self.topics.get(topic)?.1.iter();
         subscriptions
@@ -160,17 +160,19 @@ impl<'i> Loads<'i> {
         let givers = self.by_size.iter().flatten();
         let mut givers =
             BTreeSet::from_iter(givers.map(|(size, member)| (*size, Reverse(*member))));
-        // The topics that each member may yet give away. None is tried in vain twice.
+        // The topics of which each member may still give up a partition. A failed one is not
+        // retried.
         let topics_of = |target: &Partitions| BTreeSet::from_iter(target.iter().map(|it| it.0));
         let mut untried = Vec::from_iter(self.targets.iter().map(topics_of));
         let (mut has_moved, mut last_topic) = (false, Uuid::nil());
         while let Some((size, Reverse(giver))) = givers.pop_last() {
-            // Topics take turns, so that each is spread over the members.
+            // Rotate through the topics, so that each is spread over the members.
             let later = untried[giver].range((Excluded(last_topic), Unbounded));
             let Some(&topic) = later.chain(&untried[giver]).next() else {
                 continue;
             };
-            // As in Kafka, a member keeps its first partitions.
+            // Take the member's last partition of the topic, so that it keeps its first ones, as in
+            // Kafka.
             let partition = self.targets[giver]
                 .range((topic, 0)..=(topic, i32::MAX))
                 .next_back();

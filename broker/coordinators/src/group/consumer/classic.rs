@@ -1,7 +1,8 @@
 //! Members of the classic protocol in a consumer group, during a rolling upgrade or rollback.
 //!
-//! Their generation is their member epoch. A join counts as a heartbeat with the partitions that
-//! the member owns, and a sync returns its assignment. No member leads, and none waits for another.
+//! A classic member's generation is its member epoch. JoinGroup acts as a heartbeat that reports
+//! the owned partitions, and SyncGroup returns the member's assignment. There is no group leader,
+//! and members do not wait for each other.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +68,7 @@ impl ConsumerGroup {
             .clone();
         let read =
             ClassicSubscription::read(&protocol.metadata, catalog).map_err(|_| inconsistent)?;
-        // The id is part of a record's key.
+        // The member id is stored in record keys, as a string with an `i16` length.
         if i16::try_from(id.len()).is_err() {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -109,7 +110,7 @@ impl ConsumerGroup {
         self.update_target(catalog, now_ms);
         self.reconcile(id, Some(&read.owned), now_ms);
         self.restart_session(id, session_timeout_ms, now_ms);
-        // The time to join is over, and the time to sync begins.
+        // The member has joined, so restart its rebalance timeout for the SyncGroup request.
         self.time_rebalance(id, false, now_ms);
         self.time_rebalance(id, true, now_ms);
         Ok(Joined {
@@ -123,7 +124,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// The first of these protocols that all classic members offer.
+    /// The first protocol in `offered` that all classic members support.
     pub(super) fn common_protocol<'p>(&self, offered: &'p [Protocol]) -> Option<&'p Protocol> {
         let classic = || {
             self.members
@@ -159,7 +160,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Asks the member to join again if that would change its partitions or its epoch.
+    /// Handles a classic Heartbeat. Returns `RebalanceInProgress` if a rejoin would change the
+    /// member's partitions or epoch.
     pub fn classic_heartbeat(
         &mut self,
         id: &str,
@@ -184,7 +186,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Admin clients remove members of both protocols so, by their instance id alone if they like.
+    /// Handles LeaveGroup. Admin clients also use it to remove members of either protocol, and may
+    /// identify them by instance id alone.
     pub fn classic_leave(
         &mut self,
         id: &str,
@@ -223,10 +226,11 @@ impl ConsumerGroup {
     }
 }
 
-/// What matters here of a `ConsumerProtocolSubscription`.
+/// The fields of a `ConsumerProtocolSubscription` that the coordinator uses.
 pub(super) struct ClassicSubscription {
     pub topics: BTreeSet<String>,
-    /// Empty before version 1, when members revoked everything before they joined.
+    /// The partitions that the member owns. Empty in version 0, whose members revoke all partitions
+    /// before they join.
     pub owned: Partitions,
 }
 
@@ -262,7 +266,8 @@ pub(super) fn read_assignment(
     ))
 }
 
-/// Version 0 of `ConsumerProtocolAssignment`, whose later versions add nothing.
+/// Encodes the member's partitions as a `ConsumerProtocolAssignment` of version 0. Later versions
+/// add no fields.
 pub(super) fn encode_assignment(member: &Member, catalog: &Catalog) -> Bytes {
     let topics = Vec::from_iter(catalog.named(member.assignment.assigned.keys()));
     let mut writer = Writer::default();
@@ -277,14 +282,14 @@ pub(super) fn encode_assignment(member: &Member, catalog: &Catalog) -> Bytes {
     writer.finish()
 }
 
-/// Returns its length.
+/// Skips the user data field and returns its length.
 fn skip_user_data(reader: &mut Reader<'_>) -> Result<usize, WireError> {
     let length = reader.nullable_count_of(false)?.unwrap_or(0);
     (0..length).try_for_each(|_| reader.int8().map(drop))?;
     Ok(length)
 }
 
-/// Partitions that do not exist are left out.
+/// Reads a list of topic partitions, omitting those that do not exist.
 fn read_partitions(reader: &mut Reader<'_>, catalog: &Catalog) -> Result<Partitions, WireError> {
     let mut partitions = Partitions::new();
     for _ in 0..reader.count()? {

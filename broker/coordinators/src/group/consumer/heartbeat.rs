@@ -12,9 +12,10 @@ use crate::group::topics::Catalog;
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
-/// A static member stops, and keeps its partitions until its session expires.
+/// The epoch of a static member that leaves temporarily. The member keeps its partitions until its
+/// session expires.
 pub(super) const AWAY_EPOCH: i32 = -2;
-/// The most different patterns in one group.
+/// The maximum number of distinct subscription patterns in one group.
 const PATTERNS_MAX: usize = 100;
 
 /// The content of a heartbeat. `None` means that a field is unchanged.
@@ -32,7 +33,7 @@ pub struct Heartbeat {
     pub assignor: Option<String>,
     pub owned: Option<Partitions>,
     pub session_timeout_ms: i32,
-    /// The answer to [`HeartbeatReply::Resolve`].
+    /// The pattern's topics, set when the heartbeat is retried after [`HeartbeatReply::Resolve`].
     pub resolved: Option<Resolved>,
 }
 
@@ -55,10 +56,10 @@ pub struct Timeouts {
 pub enum HeartbeatReply {
     Accepted {
         epoch: i32,
-        /// `None` if the member knows it.
+        /// The assigned partitions, or `None` if the member has already received them.
         assignment: Option<Partitions>,
     },
-    /// Nothing has changed. The heartbeat must come again with the topics of this pattern.
+    /// The heartbeat was not applied. The caller must resolve this pattern to topics and retry.
     Resolve(String),
 }
 
@@ -133,7 +134,7 @@ impl ConsumerGroup {
         let has_changed = self.reconcile(id, request.owned.as_ref(), now_ms);
         self.restart_session(id, request.session_timeout_ms, now_ms);
         let assignment = &self.member_mut(id, now_ms).assignment;
-        // After an error or a lost response, a client sends all fields.
+        // Clients send all fields after an error or a lost response, so resend the assignment.
         let is_full = request.rebalance_timeout_ms.is_some() && request.owned.is_some();
         let is_needed = has_changed || is_full || request.member_epoch != assignment.epoch;
         let reply = HeartbeatReply::Accepted {
@@ -145,7 +146,8 @@ impl ConsumerGroup {
         Ok(reply)
     }
 
-    /// The member that sends the heartbeat or that it replaces, with its id. `None` for a new one.
+    /// Validates the heartbeat's sender. Returns the id and state of that member, or of the static
+    /// member that it replaces. `None` for a new member.
     fn sender(&self, request: &Heartbeat) -> Result<Option<(&String, &Member)>, Refusal> {
         let (id, instance) = (&request.member_id, request.instance_id.as_deref());
         if request.member_epoch == JOIN_EPOCH {
@@ -176,7 +178,7 @@ impl ConsumerGroup {
             )
         })?;
         let current = &member.assignment;
-        // The response with the current epoch may have been lost.
+        // Accept the previous epoch too: the response with the current one may have been lost.
         let holds = |it| current.assigned.contains_key(it) || current.revoking.contains_key(it);
         let is_retry = request.member_epoch == current.previous_epoch
             && request
@@ -201,7 +203,7 @@ impl ConsumerGroup {
     ) -> Result<bool, Refusal> {
         match self.patterns.get(pattern) {
             _ if pattern.is_empty() => Ok(false),
-            // The member's rights may have changed, too.
+            // Also refresh periodically, because the member's permissions may have changed.
             Some(known) => Ok(known.resolved.is_none_or(|(version, at_ms)| {
                 version != catalog.version() || now_ms - at_ms >= self.config.pattern_refresh_ms
             })),
@@ -240,7 +242,8 @@ impl ConsumerGroup {
 }
 
 impl Heartbeat {
-    /// `None` if the heartbeat leaves the member's subscription as it is.
+    /// The member's subscription with this heartbeat's fields applied. `None` if the heartbeat has
+    /// no subscription fields.
     fn changed_subscription(&self, member: Option<&Member>) -> Option<Subscription> {
         let has_fields = self.rebalance_timeout_ms.is_some()
             || self.topics.is_some()
@@ -250,7 +253,7 @@ impl Heartbeat {
         if !has_fields {
             return None;
         }
-        // A member that joins says everything anew.
+        // A joining member sends its whole subscription, so ignore the old one.
         let member = member.filter(|_| self.member_epoch != JOIN_EPOCH);
         let old = member.map(|it| it.subscription.clone()).unwrap_or_default();
         Some(Subscription {

@@ -10,11 +10,12 @@ use crate::group::classic::ClassicGroup;
 use crate::group::records::{GroupMetadataValue, MemberMetadata};
 use crate::group::topics::Catalog;
 
-/// Their members need no user data, although librdkafka's leader sends some.
+/// Kafka's built-in assignors. Their members do not need an assignment's user data, although a
+/// librdkafka leader sends some.
 const STOCK_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 impl ConsumerGroup {
-    /// Gives a new group the members of a classic one.
+    /// Copies the members of a classic group, with their partitions, into this new group.
     pub fn adopt(
         &mut self,
         classic: &ClassicGroup,
@@ -89,10 +90,11 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// The group as a classic one, once it has only classic members, and all in one generation.
-    /// It has no leader, which tells a coordinator that it must rebalance.
+    /// Converts the group to the metadata of a classic group. `None` until all members are classic
+    /// and in the same generation. The result has no leader, which makes the coordinator rebalance
+    /// it.
     pub fn as_classic(&self, catalog: &Catalog, now_ms: i64) -> Option<GroupMetadataValue> {
-        // After a failover, the names of topics are unknown until a request brings them.
+        // After a failover, topic names are unknown until a request supplies the catalog.
         let (_, first) = self
             .members
             .first_key_value()

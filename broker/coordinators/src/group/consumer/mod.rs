@@ -5,9 +5,9 @@
 //!   -> at its heartbeat, each member first revokes, then takes what is free (`reconcile.rs`)
 //! ```
 //!
-//! All lasting state changes by [`ConsumerGroup::replay`]. A failover may keep any prefix of a
-//! decision's records. That is safe, because a partition changes hands by one record of its old
-//! owner and a later one of its new owner, and the target is checked again after loading.
+//! All persistent state changes through [`ConsumerGroup::replay`]. A failover may keep only a
+//! prefix of the records of one decision. That is safe, because the old owner's record releases a
+//! partition before the new owner's record takes it, and the target is checked again after loading.
 
 mod assignor;
 mod classic;
@@ -38,9 +38,9 @@ use records::{Assignment, ConsumerRecord, MemberState, Subscription};
 pub type Partition = (Uuid, i32);
 pub type Partitions = BTreeSet<Partition>;
 
-/// The most memory for the subscriptions of one group.
+/// The memory limit for the subscriptions of one group.
 const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
-/// What each member counts for beside its subscription, with an id of the greatest length.
+/// The memory charged per member besides its subscription, assuming the longest member id.
 const MEMBER_BYTES: usize = 1_536;
 
 #[derive(Debug)]
@@ -49,18 +49,19 @@ pub struct ConsumerGroup {
     epoch: i32,
     /// The group epoch that the members' targets belong to.
     target_epoch: i32,
-    /// When those targets were computed.
+    /// When the target assignment was computed.
     target_ms: i64,
     members: BTreeMap<String, Member>,
     /// Member ids by instance id.
     instances: HashMap<String, String>,
-    /// The member that holds each partition, also while it revokes it.
+    /// The id of the member that owns each partition, including those it is still revoking.
     owners: HashMap<Partition, String>,
     patterns: BTreeMap<String, Pattern>,
-    /// The version of the catalog with which the target was checked, unless members changed since.
+    /// The catalog version at the last check of the target assignment. Reset to `None` when a
+    /// subscription or pattern changes.
     checked_version: Option<u64>,
     subscription_bytes: usize,
-    /// Never later than the next deadline of a member; `tick` makes it exact.
+    /// A lower bound on the members' next deadline. `tick` recomputes the exact value.
     wakeup_ms: i64,
     /// The records that have been applied, and that the coordinator has yet to append.
     written: Vec<ConsumerRecord>,
@@ -71,10 +72,10 @@ struct Member {
     subscription: Subscription,
     assignment: Assignment,
     target: Partitions,
-    /// The start of its current session timeout.
+    /// When the member's session timer was last restarted.
     heard_ms: i64,
     session_deadline_ms: i64,
-    /// By when it must have revoked its partitions, or as a classic member joined or synced.
+    /// The deadline for revoking partitions or, for a classic member, for joining or syncing.
     rebalance_deadline_ms: Option<i64>,
 }
 
@@ -82,7 +83,7 @@ struct Member {
 #[derive(Debug)]
 struct Pattern {
     topics: BTreeSet<String>,
-    /// The version of the catalog, and the time. `None` after a failover.
+    /// The catalog version and time at which the pattern was resolved. `None` after a failover.
     resolved: Option<(u64, i64)>,
 }
 
@@ -117,7 +118,7 @@ impl ConsumerGroup {
         self.wakeup_ms
     }
 
-    /// The records of the decisions since the last call.
+    /// Returns the records written since the last call, for the coordinator to append.
     pub fn take_records(&mut self) -> Vec<ConsumerRecord> {
         std::mem::take(&mut self.written)
     }
@@ -138,7 +139,7 @@ impl ConsumerGroup {
             ConsumerRecord::Assignment(id, Some(assignment)) => {
                 self.assign(id, assignment.clone(), now_ms);
             }
-            // The first tombstone of a member removes it, and the others only serve compaction.
+            // A member's first tombstone removes it. The other two exist only for log compaction.
             ConsumerRecord::Subscription(id, None)
             | ConsumerRecord::Target(id, None)
             | ConsumerRecord::Assignment(id, None) => {
@@ -160,7 +161,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// A member that is new here gets a fresh session.
+    /// Returns the member with this id, first creating it with a fresh session if necessary.
     fn member_mut(&mut self, id: &str, now_ms: i64) -> &mut Member {
         let deadline_ms = now_ms.saturating_add(self.config.timeouts.session_ms.into());
         self.members.entry(id.to_owned()).or_insert_with(|| {
@@ -216,7 +217,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Starts a member's rebalance timeout unless it runs already, or else stops it.
+    /// Starts the member's rebalance timer if `is_running`, or else stops it. A timer that is
+    /// already running keeps its deadline.
     fn time_rebalance(&mut self, id: &str, is_running: bool, now_ms: i64) {
         if let Some(member) = self.members.get_mut(id) {
             let timeout_ms = member.subscription.rebalance_timeout_ms;
@@ -242,7 +244,7 @@ impl ConsumerGroup {
         self.wakeup_ms = deadlines.min().unwrap_or(i64::MAX);
     }
 
-    /// Removes a member. The next heartbeat of another one computes the new target.
+    /// Removes a member. The new target is computed at the next heartbeat of another member.
     fn remove(&mut self, id: &str, now_ms: i64) {
         self.erase(id, now_ms);
         self.raise_epoch(now_ms);
@@ -272,7 +274,7 @@ impl ConsumerGroup {
         self.write(ConsumerRecord::Epoch(None), now_ms);
     }
 
-    /// The member, if it is the one that holds the instance id.
+    /// Looks up a member. If `instance` is given, the member must hold that instance id.
     fn member(&self, id: &str, instance: Option<&str>) -> Result<&Member, ErrorCode> {
         match instance.map(|instance| self.instances.get(instance)) {
             Some(None) => Err(ErrorCode::UnknownMemberId),
@@ -281,7 +283,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether the group can take this subscription, in the place of that of `replaced`.
+    /// Whether the group stays within its size and memory limits if it adds `subscription` and
+    /// drops the subscription of `replaced`.
     fn has_room(&self, replaced: Option<&Member>, subscription: &Subscription) -> bool {
         let freed = replaced.map_or(0, |member| member.subscription.held_bytes());
         let size = self.members.len() + usize::from(replaced.is_none());

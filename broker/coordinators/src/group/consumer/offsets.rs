@@ -20,7 +20,7 @@ impl ConsumerGroup {
         api_version: i16,
         partitions: impl Iterator<Item = Partition>,
     ) -> Result<(), ErrorCode> {
-        // An admin client, or a consumer that assigns its partitions itself.
+        // The sender is an admin client, or a consumer with manually assigned partitions.
         if sender.epoch < 0 && self.is_empty() {
             return Ok(());
         }
@@ -39,7 +39,7 @@ impl ConsumerGroup {
         sender: &Committer<'_>,
         partitions: impl Iterator<Item = Partition>,
     ) -> Result<(), ErrorCode> {
-        // Producers before KIP-447 do not say for which member they commit.
+        // Producers before KIP-447 send no member id with their commits.
         let is_anonymous = sender.member_id.is_empty() && sender.instance_id.is_none();
         if sender.epoch < 0 && (is_anonymous || self.is_empty()) {
             return Ok(());
@@ -51,7 +51,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Only members give an epoch.
+    /// Validates the member epoch of an OffsetFetch. Non-members send a negative epoch and pass.
     pub fn check_fetch(&self, member_id: &str, epoch: i32) -> Result<(), ErrorCode> {
         if epoch < 0 {
             return Ok(());
@@ -72,15 +72,16 @@ impl ConsumerGroup {
             .collect()
     }
 
-    /// Offsets are retained from this time on, even if they were committed earlier.
+    /// When the group became empty, if it is. Offset retention counts from this time, even for
+    /// offsets that were committed earlier.
     pub fn empty_since_ms(&self) -> Option<i64> {
         self.is_empty().then_some(self.target_ms)
     }
 }
 
 impl Member {
-    /// A commit can cross the heartbeat that raises the epoch. It is valid for the partitions that
-    /// the member has held ever since (KIP-1251).
+    /// Whether the member may commit `partitions` at `epoch`. A commit can race with the heartbeat
+    /// that raises the epoch, so an older epoch is valid for partitions held since then (KIP-1251).
     fn may_commit(&self, epoch: i32, mut partitions: impl Iterator<Item = Partition>) -> bool {
         let own = &self.assignment;
         let has_held = |partition| {

@@ -7,8 +7,8 @@ use super::records::{Assignment, ConsumerRecord, MemberState};
 use super::{ConsumerGroup, Member, Partition, Partitions};
 
 impl ConsumerGroup {
-    /// `owned` is what the member reports to consume; `None` if that is unchanged. Returns true if
-    /// its assigned partitions have changed.
+    /// Moves the member one step towards its target, and returns true if its assigned partitions
+    /// changed. `owned` is the partitions that it reports, or `None` if they are unchanged.
     pub(super) fn reconcile(&mut self, id: &str, owned: Option<&Partitions>, now_ms: i64) -> bool {
         let Some(member) = self.members.get(id) else {
             return false;

@@ -35,7 +35,7 @@ const WHAT: &str = "consumer group";
 pub enum ConsumerRecord {
     Epoch(Option<i32>),
     Subscription(String, Option<Box<Subscription>>),
-    /// With the time at which the target was computed.
+    /// The epoch of the target assignment, and the time at which it was computed.
     TargetEpoch(Option<(i32, i64)>),
     Target(String, Option<Partitions>),
     Assignment(String, Option<Assignment>),
@@ -43,7 +43,7 @@ pub enum ConsumerRecord {
     Pattern(String, Option<BTreeSet<String>>),
 }
 
-/// What a member has said about itself.
+/// A member's subscription and client details, as sent in its requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
     pub instance_id: Option<String>,
@@ -51,21 +51,21 @@ pub struct Subscription {
     pub client_id: String,
     pub client_host: String,
     pub topics: BTreeSet<String>,
-    /// Empty if there is none.
+    /// The regular expression for topic names. Empty if there is none.
     pub pattern: String,
     pub rebalance_timeout_ms: i32,
     pub assignor: Option<String>,
     pub classic: Option<ClassicMember>,
 }
 
-/// What a member of the classic protocol has said in its JoinGroup.
+/// The JoinGroup fields that are specific to a member of the classic protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicMember {
     pub session_timeout_ms: i32,
     pub protocols: Vec<Protocol>,
 }
 
-/// The partitions that a member holds, each with the epoch at which it got it (KIP-1251).
+/// The partitions that a member holds, each with the epoch of its assignment (KIP-1251).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
     pub epoch: i32,
@@ -77,17 +77,17 @@ pub struct Assignment {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has the target of its epoch.
+    /// The member holds its whole target assignment for its epoch.
     #[default]
     Stable = 0,
-    /// It must revoke partitions before its epoch is raised.
+    /// The member must revoke partitions before its epoch is raised.
     Unrevoked = 1,
-    /// Others still hold a part of its target.
+    /// Other members still hold some of this member's target partitions.
     Unreleased = 2,
 }
 
 impl Subscription {
-    /// An estimate of the memory that it takes; 0 for the default.
+    /// The subscription's estimated memory use. It is 0 for `Subscription::default()`.
     pub(super) fn held_bytes(&self) -> usize {
         let optional = [&self.instance_id, &self.rack_id, &self.assignor];
         let texts = [&self.client_id, &self.client_host, &self.pattern].into_iter();
@@ -105,7 +105,8 @@ impl Assignment {
         self.assigned.keys().chain(self.revoking.keys())
     }
 
-    /// The same partitions for a static member that stops or starts, and so consumes none.
+    /// The assignment at `epoch` for a static member that stops or restarts. It keeps the assigned
+    /// partitions and has none to revoke, because the member is not consuming.
     pub(super) fn restarted(&self, epoch: i32) -> Assignment {
         Assignment {
             epoch,
@@ -171,7 +172,7 @@ impl ConsumerRecord {
             }
             Self::Pattern(_, topics) => {
                 write_topics(topics.as_ref()?, &mut out);
-                // Without a version and a time, a new coordinator resolves the pattern again.
+                // Write 0 as version and timestamp, so that a new coordinator resolves it again.
                 out.int64(0);
                 out.int64(0);
             }
@@ -180,7 +181,8 @@ impl ConsumerRecord {
         Some(out.finish())
     }
 
-    /// Reads the rest of a key of this type, and the value. `None` for any other type.
+    /// Decodes the rest of the key after its type `kind`, and the value, into the group id and the
+    /// record. `None` if `kind` is not a consumer group record.
     pub(in crate::group) fn decode(
         kind: i16,
         key: &mut Reader<'_>,
@@ -237,7 +239,7 @@ fn read(
     Ok((group_id, record))
 }
 
-/// Ends a structure. Unless `field` is empty, it is the tagged field 0.
+/// Writes the tagged fields that end a structure: `field` as tag 0, or none if it is empty.
 fn write_tag(field: Writer, out: &mut Writer) {
     let field = field.finish();
     out.unsigned_varint(u32::from(!field.is_empty()));
@@ -248,7 +250,7 @@ fn write_tag(field: Writer, out: &mut Writer) {
     }
 }
 
-/// Reads the end of a structure, and returns its tagged field 0.
+/// Reads the tagged fields that end a structure, and returns the one with tag 0.
 fn read_tag<T>(
     reader: &mut Reader<'_>,
     read: impl Fn(&mut Reader<'_>) -> Result<T, WireError>,
@@ -305,7 +307,7 @@ fn write_subscription(value: &Subscription, out: &mut Writer, tagged: &mut Write
     let Some(classic) = &value.classic else {
         return;
     };
-    // The structure is not null.
+    // The marker of a nullable structure: 1 means that it is present.
     tagged.unsigned_varint(1);
     tagged.int32(classic.session_timeout_ms);
     write_count(classic.protocols.len(), tagged);
@@ -377,7 +379,7 @@ pub(in crate::group) fn write_partitions<'p>(
     }
 }
 
-/// A partition without an epoch gets `epoch`.
+/// Reads partitions with their epochs. `epoch` is the default where none is stored.
 pub(in crate::group) fn read_partitions(
     reader: &mut Reader<'_>,
     epoch: i32,

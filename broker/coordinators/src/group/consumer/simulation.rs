@@ -1,6 +1,6 @@
-//! Consumers of both protocols join, leave and crash, while responses are lost and the coordinator
-//! fails over to a cut and compacted log. No partition may have two owners, no acknowledged offset
-//! may be lost, and in the end each partition must be consumed.
+//! Simulates consumers of both protocols that join, leave and crash, with lost responses and
+//! coordinator failovers to a truncated and compacted log. No partition may have two owners, no
+//! acknowledged offset may be lost, and in the end each partition must be consumed.
 
 use std::collections::HashSet;
 
@@ -33,10 +33,10 @@ enum Kind {
 /// The next request of a client.
 #[derive(Debug, Default)]
 enum Next {
-    /// Also a heartbeat with all fields.
+    /// JoinGroup or, in the consumer protocol, a heartbeat with all fields.
     #[default]
     Join,
-    /// With the members and their subscriptions, for the leader.
+    /// SyncGroup. For the leader, this holds the members and their subscriptions.
     Sync(Vec<(String, Option<String>, Bytes)>),
     Heartbeat,
 }
@@ -48,11 +48,11 @@ struct Client {
     instance: Option<String>,
     epoch: i32,
     owned: BTreeSet<i32>,
-    /// Told to go, and still consumed.
+    /// Partitions that the client must revoke but is still consuming.
     revoking: BTreeSet<i32>,
-    /// Partitions that it has had, each with its epoch at that time.
+    /// Partitions that the client has revoked, each with the client's epoch at that time.
     former: Vec<(i32, i32)>,
-    /// The partition count with which it has led a classic group.
+    /// The topic's partition count when this client, as classic leader, computed the assignment.
     led: Option<i32>,
     next: Next,
     awaited: Option<Token>,
@@ -202,7 +202,8 @@ impl World {
         }
     }
 
-    /// An owner commits, and a delayed commit of an earlier epoch arrives for a revoked partition.
+    /// Commits an owned partition, and checks that a delayed commit from an earlier epoch is
+    /// rejected for a partition that another client has taken over.
     fn commit(&mut self, client: &Client) {
         let offset = self.rig.now_ms;
         if let Some(partition) = client.owned.iter().nth(self.below(40))
@@ -408,7 +409,7 @@ impl Client {
     }
 }
 
-/// A subscription to the topic with these owned partitions, or else an assignment of them.
+/// Encodes a subscription that owns `partitions` if `is_subscription`, or else an assignment.
 fn encoded(partitions: &BTreeSet<i32>, is_subscription: bool) -> Bytes {
     let mut writer = Writer::default();
     writer.int16(1);

@@ -8,8 +8,8 @@ use super::records::{ConsumerRecord, Subscription};
 use super::{ConsumerGroup, Member};
 use crate::group::topics::Catalog;
 
-/// The most partitions of all different subscriptions of a group together. The assignors' work
-/// grows with this sum, and holds up the other groups of the offsets partition.
+/// The limit on the partition count, summed over a group's distinct subscriptions. The assignors'
+/// work grows with this sum, and delays the other groups of the offsets partition.
 pub(super) const SUBSCRIBED_PARTITIONS_MAX: usize = 1_000_000;
 
 impl ConsumerGroup {
@@ -45,7 +45,7 @@ impl ConsumerGroup {
         counts.sum::<usize>() <= SUBSCRIBED_PARTITIONS_MAX
     }
 
-    /// Brings the target up to date. This takes no time unless members or topics have changed.
+    /// Updates the target assignment. Returns at once unless members or topics have changed.
     pub(super) fn update_target(&mut self, catalog: &Catalog, now_ms: i64) {
         if self.checked_version == Some(catalog.version()) {
             return;
@@ -55,12 +55,13 @@ impl ConsumerGroup {
         for pattern in Vec::from_iter(unused.cloned()) {
             self.write(ConsumerRecord::Pattern(pattern, None), now_ms);
         }
-        // A static member keeps its place in this order when it restarts.
+        // Sort static members by instance id, so that they keep their position after a restart.
         let mut members = Vec::from_iter(&self.members);
         members.sort_by_key(|(id, member)| stable_id(id, member));
         let assignor = self.assignor();
         if assignor == Assignor::Uniform {
-            // Of members with equal loads, the first gain or lose partitions.
+            // Among equally loaded members, the assignor changes the first ones, so put those first
+            // whose next heartbeat is due soonest.
             members.sort_by_key(|(_, member)| {
                 self.next_heartbeat_ms(member, now_ms).unwrap_or(i64::MAX)
             });
@@ -85,7 +86,7 @@ impl ConsumerGroup {
         self.checked_version = Some(catalog.version());
     }
 
-    /// The time at which a member will learn of a change. `None` if that is unknown.
+    /// The expected time of the member's next heartbeat. `None` if it cannot be predicted.
     fn next_heartbeat_ms(&self, member: &Member, now_ms: i64) -> Option<i64> {
         let due_ms = member.heard_ms + i64::from(self.config.timeouts.heartbeat_interval_ms);
         let is_regular =
@@ -98,7 +99,7 @@ impl ConsumerGroup {
         patterns.filter(|it| !it.is_empty()).collect()
     }
 
-    /// Changes that come before the next target is computed share one epoch.
+    /// Raises the group epoch, at most once between two computations of the target assignment.
     pub(super) fn raise_epoch(&mut self, now_ms: i64) {
         if self.epoch <= self.target_epoch {
             let epoch = self.target_epoch.saturating_add(1);
@@ -106,7 +107,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The assignor that most members ask for, or else the first of the broker's.
+    /// The assignor that most members request, or else the first that the broker configures.
     pub(super) fn assignor(&self) -> Assignor {
         let votes = |assignor: &Assignor| {
             let asked = self

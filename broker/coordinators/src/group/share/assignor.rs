@@ -1,21 +1,21 @@
 //! The assignor of share groups.
 //!
-//! Topics with the same subscribers form a pool; if all members subscribe alike, there is one. In a
-//! pool with more partitions than members, each partition has one member. Otherwise each member has
-//! one partition. The numbers on the other side differ by at most one, and pairs of the previous
-//! assignment stay where that balance allows.
+//! Topics with the same subscribers form a pool, so identical subscriptions give a single pool. If
+//! a pool has more partitions than members, each partition gets one member, and the members'
+//! partition counts differ by at most one. Otherwise the roles are reversed. Previous assignments
+//! are kept where this balance allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::group::consumer::{Partition, Partitions};
 
-/// The name of Kafka's only assignor for these groups, which tools show.
+/// The assignor name that tools display. It is that of Kafka's only share group assignor.
 pub const NAME: &str = "simple";
 
-/// The partitions of each pool, by its members. These are indexes in ascending order.
+/// The partitions of each pool, keyed by the indexes of its members in ascending order.
 pub type Pools = BTreeMap<Vec<usize>, Vec<Partition>>;
 
-/// The target of each member, in the order of their `previous` ones.
+/// Computes each member's target assignment, in the same member order as `previous`.
 pub fn assign(pools: Pools, previous: &[&Partitions]) -> Vec<Partitions> {
     let mut holders: BTreeMap<Partition, Vec<usize>> = BTreeMap::new();
     for (member, partitions) in previous.iter().enumerate() {
@@ -25,7 +25,7 @@ pub fn assign(pools: Pools, previous: &[&Partitions]) -> Vec<Partitions> {
     }
     let mut targets = vec![Partitions::new(); previous.len()];
     for (mut members, partitions) in pools {
-        // What does not divide evenly goes to those who have the least from other pools.
+        // Sort by load, so that any remainder goes to the members with the fewest partitions.
         members.sort_by_key(|member| targets[*member].len());
         let places = BTreeMap::from_iter(members.iter().copied().zip(0_usize..));
         let mut held = Vec::new();
@@ -40,7 +40,7 @@ pub fn assign(pools: Pools, previous: &[&Partitions]) -> Vec<Partitions> {
     targets
 }
 
-/// Pairs of a partition and a member, as indexes in a pool. `held` has the previous pairs.
+/// Assigns one pool, as pairs of partition index and member index. `held` has the previous pairs.
 fn pairs(partitions: usize, members: usize, held: Vec<(usize, usize)>) -> Vec<(usize, usize)> {
     if partitions >= members {
         return distribute(partitions, members, held);
@@ -49,8 +49,8 @@ fn pairs(partitions: usize, members: usize, held: Vec<(usize, usize)>) -> Vec<(u
     swap(distribute(members, partitions, swap(held)))
 }
 
-/// Puts each item into one bin, evenly, and if possible into one that has `held` it. Both lists
-/// have pairs of an item and a bin.
+/// Distributes items evenly over bins, keeping each in its previous bin where possible. `held`, the
+/// previous placement, and the result are both lists of `(item, bin)`.
 fn distribute(items: usize, bins: usize, held: Vec<(usize, usize)>) -> Vec<(usize, usize)> {
     if bins == 0 {
         return Vec::new();

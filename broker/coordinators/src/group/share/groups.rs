@@ -20,7 +20,7 @@ use crate::group::topics::Catalog;
 
 pub use super::members::Limits;
 
-/// The most share groups in one offsets partition.
+/// The maximum number of share groups in one offsets partition.
 pub const GROUPS_MAX: usize = 10_000;
 
 /// A request about one share group.
@@ -44,7 +44,7 @@ pub enum ShareReply {
     Done,
 }
 
-/// Changes for the store. They are answered with [`ShareRequest::JobEnded`].
+/// A job of changes to the share state store. [`ShareRequest::JobEnded`] reports its outcome.
 #[derive(Debug)]
 pub struct StoreJob {
     pub group_id: String,
@@ -58,7 +58,7 @@ pub type Decision = machine::Decision<ShareRecord, Result<ShareReply, Refusal>, 
 pub struct ShareGroups {
     limits: Limits,
     groups: BTreeMap<String, ShareGroup>,
-    /// The newest that a request has brought.
+    /// The newest topic catalog that a request has supplied.
     catalog: Arc<Catalog>,
     timers: BTreeSet<(i64, String)>,
 }
@@ -138,7 +138,8 @@ impl ShareGroups {
         })
     }
 
-    /// No group of another kind may have this id.
+    /// Handles a request for one share group. The caller must ensure that no classic or consumer
+    /// group has this id.
     pub fn handle(
         &mut self,
         group_id: &str,
@@ -155,7 +156,7 @@ impl ShareGroups {
             decide(group, request, token, catalog, now_ms)
         });
         if is_new && decision.records.is_empty() {
-            // The request was refused, so the group goes, too.
+            // The request that created the group was refused, so remove the group again.
             self.remove(group_id);
         }
         let reply = reply.and_then(Result::transpose);
@@ -199,7 +200,7 @@ impl ShareGroups {
         }
     }
 
-    /// Runs one step of a group, if it exists, and adds what follows from it to the decision.
+    /// Runs `step` on a group, if it exists, and adds its records, replies and jobs to `decision`.
     fn step<T>(
         &mut self,
         group_id: &str,
@@ -233,7 +234,8 @@ impl ShareGroups {
     }
 }
 
-/// `Ok(None)` if the reply comes when a job has ended.
+/// Applies a request to a group. `Ok(None)` means that the reply is deferred until a store job
+/// ends.
 fn decide(
     group: &mut ShareGroup,
     request: ShareRequest,

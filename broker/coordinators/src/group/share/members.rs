@@ -1,5 +1,5 @@
-//! One share group: members join, subscribe, learn their partitions and leave by heartbeats. A
-//! refused heartbeat changes nothing, and an unchanged one writes nothing.
+//! One share group. Members use heartbeats to join, subscribe, receive their partitions and leave.
+//! A refused heartbeat changes nothing, and an unchanged one writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +19,14 @@ use crate::group::topics::Catalog;
 
 pub const JOIN_EPOCH: i32 = 0;
 pub const LEAVE_EPOCH: i32 = -1;
-/// The most memory for the subscriptions of one group.
+/// The memory limit for the subscriptions of one group.
 const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 
 /// The broker's settings for all share groups.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub group_size_max: usize,
-    /// For members that have sent no heartbeat to this coordinator yet.
+    /// The session timeout of members that have not yet sent this coordinator a heartbeat.
     pub session_timeout_ms: i32,
     /// How long a group without members and without state is kept.
     pub retention_ms: i64,
@@ -48,9 +48,9 @@ pub struct Heartbeat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
     pub epoch: i32,
-    /// `None` if the member knows it.
+    /// The assigned partitions, or `None` if the member has already received them.
     pub assignment: Option<Partitions>,
-    /// A new assignment is on its way.
+    /// True if the targets are out of date or a store job is running, so the assignment may change.
     pub is_provisional: bool,
 }
 
@@ -62,14 +62,14 @@ pub struct ShareGroup {
     target_epoch: i32,
     members: BTreeMap<String, Member>,
     pub known: KnownPartitions,
-    /// The version of the catalog that the targets are for, unless anything else has changed since.
+    /// The catalog version for which the targets were computed. `None` after any other change.
     checked_version: Option<u64>,
     /// The targets are not computed again before this time.
     assignable_ms: i64,
-    /// Never later than the end of a session; `expire_members` makes it exact.
+    /// A lower bound on the next session expiry. `expire_members` recomputes the exact value.
     wakeup_ms: i64,
     empty_since_ms: i64,
-    /// The parts that have been applied, and that the coordinator has yet to append.
+    /// The records that have been applied, and that the coordinator has yet to append.
     pub written: Vec<Part>,
 }
 
@@ -119,7 +119,7 @@ impl ShareGroup {
                 member.target.clone_from(&assignment.partitions);
                 member.assignment = assignment;
             }
-            // It only serves compaction.
+            // This tombstone exists only for log compaction.
             Part::Assignment(_, None) => {}
             Part::Topics(topics) => self.known.topics = topics.unwrap_or_default(),
         }
@@ -131,7 +131,7 @@ impl ShareGroup {
         self.known.loaded(now_ms);
     }
 
-    /// A member that is new here gets a fresh session.
+    /// Returns the member with this id, first creating it with a fresh session if necessary.
     fn member_mut(&mut self, id: String, now_ms: i64) -> &mut Member {
         let deadline_ms = now_ms.saturating_add(self.limits.session_timeout_ms.into());
         self.members.entry(id).or_insert_with(|| {
@@ -171,7 +171,7 @@ impl ShareGroup {
         self.wakeup_ms = self.wakeup_ms.min(deadline_ms);
         let member = self.member_mut(id.clone(), now_ms);
         member.session_deadline_ms = deadline_ms;
-        // After an error, a client sends all fields.
+        // Clients send all fields after an error, so resend the assignment if `topics` is set.
         let is_needed = request.member_epoch != epoch || request.topics.is_some();
         let assignment = is_needed.then(|| member.target.clone());
         if member.assignment.epoch != epoch {
@@ -239,7 +239,7 @@ impl ShareGroup {
         Ok(())
     }
 
-    /// Checks that the group can take `topics` as the subscription of the member `id`.
+    /// Checks that the group stays within its limits if member `id` subscribes to `topics`.
     fn check_room(
         &self,
         id: &str,
@@ -259,7 +259,8 @@ impl ShareGroup {
             .check_room(present, topics.iter().filter_map(existing))
     }
 
-    /// Changes that come before the next targets are computed share one epoch.
+    /// Marks the targets as outdated and raises the group epoch, at most once per computation of
+    /// the targets.
     pub fn raise_epoch(&mut self, now_ms: i64) {
         self.checked_version = None;
         if self.epoch <= self.target_epoch {
@@ -268,15 +269,15 @@ impl ShareGroup {
         }
     }
 
-    /// Has the first heartbeat from `at_ms` on compute the targets.
+    /// Makes the first heartbeat at or after `at_ms` recompute the targets.
     pub fn reassign_from(&mut self, at_ms: i64) {
         (self.checked_version, self.assignable_ms) = (None, at_ms);
     }
 
-    /// Assigns the partitions that have state, and asks for the state of the others. This takes no
-    /// time unless something has changed.
+    /// Assigns the partitions that have share state, and starts initialising the others. Returns at
+    /// once unless something has changed.
     fn update_targets(&mut self, catalog: &Catalog, interval_ms: i32, now_ms: i64) {
-        // A member cannot be given the epoch 0, so the first targets never wait.
+        // Epoch 0 is reserved for joining, so compute the first targets without delay.
         let must_wait = now_ms < self.assignable_ms && self.target_epoch > 0;
         if must_wait || self.checked_version == Some(catalog.version()) {
             return;
@@ -301,7 +302,8 @@ impl ShareGroup {
         self.assignable_ms = now_ms.saturating_add(interval_ms.into());
     }
 
-    /// The indexes of the members, by the id and the partition count of each subscribed topic.
+    /// The indexes of the members that subscribe to each topic, keyed by topic id and partition
+    /// count.
     pub fn subscribers(&self, catalog: &Catalog) -> BTreeMap<(Uuid, i32), Vec<usize>> {
         let mut subscribers: BTreeMap<(Uuid, i32), Vec<usize>> = BTreeMap::new();
         for (at, member) in self.members.values().enumerate() {

@@ -5,8 +5,8 @@
 //!   -> each member learns its part at its next heartbeat (`members.rs`)
 //! ```
 //!
-//! Members may read the same partition, so nothing is revoked first. The state itself, with the
-//! start offset and the records in flight, is behind [`ShareStore`].
+//! Several members may read the same partition, so partitions need not be revoked before they are
+//! reassigned. [`ShareStore`] holds the state itself: the start offset and the records in flight.
 
 mod assignor;
 pub(super) mod groups;

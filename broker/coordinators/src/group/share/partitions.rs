@@ -5,11 +5,11 @@
 //!   -> a record marks them as ready, or forgets them after a deletion
 //! ```
 //!
-//! So the group's log names every partition that may have state, whenever a coordinator fails. A
-//! group runs one job at a time, or a late deletion could remove state that is in use again. For
+//! So at any failover, the group's log lists every partition that may have state. A group runs one
+//! job at a time, because a delayed deletion could otherwise remove state that is in use again. For
 //! the same reason, a coordinator that loads pending partitions waits until its predecessor's job
-//! must have ended. A deletion that is still on its way then is harmless: it names a state epoch
-//! that the job has read in time, and newer states have other epochs.
+//! has timed out. A deletion still in flight after that is harmless: it carries the state epoch
+//! that the job read before its deadline, and newer state has a different epoch.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,22 +24,22 @@ use crate::coordinator::machine::Token;
 use crate::group::consumer::{Partition, Refusal};
 use crate::group::topics::Catalog;
 
-/// The most partitions that a group can subscribe to, with those for which it has state.
+/// The limit on a group's partitions, counting both subscribed ones and those with state.
 pub const PARTITIONS_MAX: usize = 10_000;
 /// How long a job may run. It includes the commit that precedes the job.
 const JOB_TIME_MS_MAX: i64 = 10_000;
-/// After this time, a job counts as ended.
+/// The time after which the coordinator treats a job without a result as ended.
 pub const JOB_TIMEOUT_MS: i64 = 15_000;
-/// The wait after a job that has achieved nothing.
+/// The retry delay after a job that made no progress.
 pub const RETRY_MS: i64 = 1_000;
 
-/// A change to the state of one partition. Each may be repeated.
+/// A change to the state of one partition. Every change is safe to repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Creates the state unless it exists. The start offset follows `share.auto.offset.reset`.
     Initialize,
-    /// The same for a partition that its topic has gained since the group first got it. As in
-    /// Kafka, it is read from its start.
+    /// Like `Initialize`, for a partition added to its topic after the group first used the topic.
+    /// As in Kafka, it is read from the beginning.
     InitializeAdded,
     /// Replaces the state by one with this start offset.
     Reset(i64),
@@ -47,23 +47,23 @@ pub enum Change {
 }
 
 pub type Changes = BTreeMap<Partition, Change>;
-/// A partition that is missing has run out of time. UNKNOWN_TOPIC_OR_PARTITION means that its topic
-/// is deleted.
+/// The result of each change in a job. A missing partition has timed out.
+/// UNKNOWN_TOPIC_OR_PARTITION means that the topic was deleted.
 pub type Outcomes = BTreeMap<Partition, Result<(), ErrorCode>>;
-/// These changes may have taken effect or not.
+/// The errors of failed changes, which may or may not have taken effect.
 pub type Failures = BTreeMap<Partition, ErrorCode>;
 
 /// A caller that waits for a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
     Offsets(Token),
-    /// The group ends with its state.
+    /// A DeleteGroups request: the group is removed once its state is deleted.
     Deletion(Token),
 }
 
 #[derive(Debug)]
 struct Job {
-    /// Also names the job.
+    /// The job's start time, which also serves as its id.
     started_ms: i64,
     changes: Changes,
     waiter: Option<Waiter>,
@@ -75,9 +75,9 @@ pub struct KnownPartitions {
     job: Option<Job>,
     /// When a deletion that has failed is tried again.
     retry_ms: Option<i64>,
-    /// The changes of a new job, until the coordinator takes them.
+    /// The changes of a job that has just started, for the coordinator to pass to the store.
     pub started: Option<Changes>,
-    /// The result of a job, until the coordinator takes it.
+    /// The waiter and failures of a job that has just ended, for the coordinator to reply with.
     pub ended: Option<(Waiter, Failures)>,
 }
 
@@ -111,8 +111,9 @@ impl KnownPartitions {
         indexes.map(move |index| (id, *index))
     }
 
-    /// Checks that `wanted` topics fit beside the `present` ones and those with state. Both have
-    /// ids with partition counts. Topics that the group has already always fit.
+    /// Checks the partition limit for the `wanted` topics, the `present` ones and those with state
+    /// together. Both arguments yield topic ids with partition counts. Never fails if `wanted` adds
+    /// no new topic.
     pub fn check_room(
         &self,
         present: impl Iterator<Item = (Uuid, i32)>,
@@ -165,8 +166,8 @@ impl KnownPartitions {
 }
 
 impl ShareGroup {
-    /// Asks for the state that these topics lack. They are ids with partition counts. If a job is
-    /// running, its end leads to the next call.
+    /// Starts a job that initialises the missing state of `topics`, given as ids with partition
+    /// counts. Does nothing while a job is running; the end of that job triggers another call.
     pub fn initialize(
         &mut self,
         topics: impl Iterator<Item = (Uuid, i32)>,
@@ -179,7 +180,7 @@ impl ShareGroup {
         }
     }
 
-    /// Sets start offsets.
+    /// Starts a job that sets the start offsets of these partitions. The group must be empty.
     pub fn reset(
         &mut self,
         offsets: BTreeMap<Partition, i64>,
@@ -209,7 +210,7 @@ impl ShareGroup {
         Ok(())
     }
 
-    /// Deletes the state of these topics, or with `None` that of all.
+    /// Starts a job that deletes the state of `topics`, or of all topics if that is `None`.
     pub fn delete(
         &mut self,
         topics: Option<&BTreeSet<Uuid>>,
@@ -252,7 +253,8 @@ impl ShareGroup {
             topic.pending.insert(*index);
             topic.is_deleting = *change == Change::Delete;
         }
-        // Written even if it is unchanged: a deposed coordinator must not start a job.
+        // Write the record even if it is unchanged. The job starts only after the commit, so a
+        // deposed coordinator cannot start it.
         self.write(Part::Topics(Some(topics)), now_ms);
         self.known.started = Some(changes.clone());
         self.known.job = Some(Job {
@@ -262,7 +264,7 @@ impl ShareGroup {
         });
     }
 
-    /// Takes the outcomes of the job that began at `started_ms`, unless it has timed out.
+    /// Applies the outcomes of the job that began at `started_ms`, unless it has timed out.
     pub fn finish(&mut self, started_ms: i64, outcomes: &Outcomes, now_ms: i64) {
         let Some(job) = self.known.job.take_if(|it| it.started_ms == started_ms) else {
             return;
@@ -272,7 +274,8 @@ impl ShareGroup {
             let outcome = outcomes.get(partition).copied();
             if let Err(error) = outcome.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable)) {
                 failures.insert(*partition, error);
-                // The job came from a catalog that was older than the topic's deletion.
+                // The job was based on a catalog from before the topic's deletion, so drop the
+                // topic.
                 if error == ErrorCode::UnknownTopicOrPartition {
                     topics.remove(&partition.0);
                 }
@@ -291,7 +294,7 @@ impl ShareGroup {
         if has_progress {
             self.write(Part::Topics(Some(topics)), now_ms);
         }
-        // A member that has joined meanwhile has founded the group anew.
+        // Complete a group deletion, unless a member has joined in the meantime.
         let is_deletion = matches!(job.waiter, Some(Waiter::Deletion(_)));
         if is_deletion && self.is_empty() && self.known.is_empty() {
             self.erase(now_ms);
@@ -308,7 +311,7 @@ impl ShareGroup {
             Some(started_ms) => self.finish(started_ms, &Outcomes::new(), now_ms),
             None => {
                 let mut changes = self.known.deletions(|_, topic| topic.is_deleting);
-                // No other job gets a turn between the attempts of a deletion that keeps failing.
+                // Include the initialisations, which a deletion that keeps failing would starve.
                 let subscribed = self.subscribers(catalog).into_keys();
                 changes.extend(self.known.initializations(subscribed));
                 self.start(changes, None, catalog, now_ms);
@@ -326,14 +329,14 @@ impl ShareGroup {
     }
 }
 
-/// How long a job may still run. The time counts from the decision, which precedes the loading of
-/// any later coordinator, however late this one learns of the commit.
+/// The time that a job has left. It counts from the decision to start the job, not from the commit,
+/// which this coordinator may see late. The decision always precedes the loading of a successor.
 pub fn time_left(started_ms: i64, now_ms: i64) -> Duration {
     let left_ms = JOB_TIME_MS_MAX.saturating_sub(now_ms.saturating_sub(started_ms));
     Duration::from_millis(left_ms.max(0).unsigned_abs())
 }
 
-/// Admin clients retry after this error.
+/// The refusal while an earlier change is in progress. Admin clients retry on its error code.
 fn busy() -> Refusal {
     let message = "an earlier change to the group's state is still under way; retry";
     Refusal(ErrorCode::CoordinatorLoadInProgress, message.to_owned())

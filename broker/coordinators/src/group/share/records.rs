@@ -28,15 +28,16 @@ const SUBSCRIPTION: i16 = 10;
 const EPOCH: i16 = 11;
 const ASSIGNMENT: i16 = 14;
 const TOPICS: i16 = 15;
-/// Far above the tags that Kafka may add.
+/// The tag of `Topic::first_count`, chosen far above the tags that Kafka may add.
 const FIRST_COUNT_TAG: u32 = 10_000;
 const WHAT: &str = "share group";
 
-/// A group id, and a part of that group.
+/// A share group's record: the group id, and the part of the group that it stores.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareRecord(pub String, pub Part);
 
-/// `None` is a tombstone. That of the epoch ends the group, and that of a subscription the member.
+/// The content of a share group record. `None` is a tombstone: for `Epoch` it removes the group,
+/// and for `Subscription` the member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     Epoch(Option<i32>),
@@ -45,7 +46,7 @@ pub enum Part {
     Topics(Option<Topics>),
 }
 
-/// What a member has said about itself.
+/// A member's subscription and client details, as sent in its heartbeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
     pub rack_id: Option<String>,
@@ -54,28 +55,29 @@ pub struct Subscription {
     pub topics: BTreeSet<String>,
 }
 
-/// What a member has been told.
+/// The assignment that was last sent to a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
     pub epoch: i32,
-    /// The epoch that the member had when it was told. It still has it if the response was lost.
+    /// The member's epoch before this assignment. The member still uses it if the response was
+    /// lost.
     pub previous_epoch: i32,
     pub partitions: Partitions,
 }
 
 pub type Topics = BTreeMap<Uuid, Topic>;
 
-/// A topic for which the group has, or may have, state. It has at least one partition here.
+/// A topic for which the group has, or may have, state. It lists at least one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topic {
     pub name: String,
-    /// Its partition count when the group first got it.
+    /// The topic's partition count when the group first used it.
     pub first_count: i32,
     /// These partitions have state.
     pub ready: BTreeSet<i32>,
-    /// The last change to the state of these is not confirmed.
+    /// The partitions whose last state change is not yet confirmed.
     pub pending: BTreeSet<i32>,
-    /// That change is a deletion, and no partition is ready.
+    /// True if the pending change is a deletion. `ready` is then empty.
     pub is_deleting: bool,
 }
 
@@ -247,7 +249,7 @@ fn read_known(reader: &mut Reader<'_>) -> Result<Topics, WireError> {
     Ok(topics)
 }
 
-/// Reads an id and a name, and returns the entry for them.
+/// Reads a topic id and name, and returns the topic's entry in `topics`, creating it if needed.
 fn read_topic<'t>(
     reader: &mut Reader<'_>,
     topics: &'t mut Topics,

@@ -9,8 +9,9 @@ use crate::coordinator::machine::LogRecord;
 /// The value to restore for a key of `__consumer_offsets`; `None` drops the key. Records of other
 /// kinds stay as they are. `count_of` gives the partition count of a restored topic, or 0.
 ///
-/// The state of partitions is saved at other moments than these records, so a ready partition may
-/// have none. All become pending: they are initialized again, which keeps the state that exists.
+/// Partition state and these records are saved at different times, so a ready partition may have no
+/// state. All partitions therefore become pending and are initialised again, which keeps any
+/// existing state.
 pub fn restored_value(key: &[u8], value: Bytes, count_of: impl Fn(Uuid) -> i32) -> Option<Bytes> {
     let Ok(Some(mut record)) = ShareRecord::decode(key, Some(&value[..])) else {
         return Some(value);

@@ -26,12 +26,13 @@ use crate::group::kinds::{AllGroups, AnyReply, AnyRequest};
 use crate::group::service_consumer::ID_BYTES_MAX;
 use crate::group::topics::by_topic;
 
-/// The longest heartbeat interval of a member that will soon get another assignment.
+/// The maximum heartbeat interval for a member whose assignment is about to change.
 const PROVISIONAL_INTERVAL_MS: i32 = 500;
 
-/// Where the start offsets and the records in flight of share groups are kept.
+/// The store for the state of share groups: start offsets and records in flight.
 pub trait ShareStore: Send + Sync + 'static {
-    /// Makes the changes, and begins none later than `time_max` after this call.
+    /// Applies `changes` and returns their outcomes. No change may start later than `time_max`
+    /// after this call.
     fn apply(
         &self,
         group_id: String,
@@ -45,11 +46,11 @@ pub trait ShareStore: Send + Sync + 'static {
 pub struct KnownTopic {
     pub name: String,
     pub id: Uuid,
-    /// In ascending order. One whose initialization has not ended has no state yet.
+    /// In ascending order. Includes partitions that are still being initialised and have no state.
     pub partitions: Vec<i32>,
 }
 
-/// What share groups need of the broker.
+/// The broker's settings and state store for share groups.
 pub(in crate::group) struct Host {
     config: ShareConfig,
     store: Arc<dyn ShareStore>,
@@ -61,8 +62,8 @@ impl GroupCoordinator {
         self.share.get_or_init(|| Host { config, store });
     }
 
-    /// The settings of a group. `None` while this broker starts; no other method for share
-    /// groups may be called then.
+    /// A share group's settings. Returns `None` while the broker is starting, during which no other
+    /// share group method may be called.
     pub fn share_group_config(
         &self,
         image: &dyn ConfigImage,
@@ -72,7 +73,7 @@ impl GroupCoordinator {
         Some(host.config.of_group(image, group_id))
     }
 
-    /// ShareGroupHeartbeat 1.
+    /// Handles ShareGroupHeartbeat version 1.
     pub async fn share_group_heartbeat(
         &self,
         info: RequestInfo,
@@ -106,7 +107,7 @@ impl GroupCoordinator {
             .with_assignment(accepted.assignment.as_ref().map(assignment_of)))
     }
 
-    /// One group of ShareGroupDescribe.
+    /// Describes one group for ShareGroupDescribe.
     pub async fn describe_share_group(&self, group_id: &str) -> Result<DescribedGroup, Refusal> {
         match self.ask_share(group_id, ShareRequest::Describe).await? {
             ShareReply::Described(described) => Ok(described.with_group_id(text(group_id).into())),
@@ -114,8 +115,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The topics of a group, by name. Those that are deleted are left out, and so are those whose
-    /// state is being deleted.
+    /// A group's topics, sorted by name. Omits deleted topics and topics whose state is being
+    /// deleted.
     pub async fn share_group_topics(&self, group_id: &str) -> Result<Vec<KnownTopic>, Refusal> {
         let ShareReply::Topics(topics) = self.ask_share(group_id, ShareRequest::Topics).await?
         else {
@@ -149,8 +150,8 @@ impl GroupCoordinator {
         self.change(group_id, ShareRequest::Reset(offsets)).await
     }
 
-    /// Deletes the state that a group without members has for these topics. What fails is retried
-    /// in the background.
+    /// Deletes an empty group's state for these topics. Failed deletions are retried in the
+    /// background.
     pub async fn delete_share_offsets(
         &self,
         group_id: &str,
@@ -180,7 +181,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Without a host, no share group is created, but those in the log are kept.
+    /// The limits for share groups. Before `connect_share_groups`, they allow no new share group,
+    /// but keep those that are in the log.
     pub(in crate::group) fn share_limits(&self) -> Limits {
         let config = self.share.get().map(|host| &host.config);
         let defaults = config.map(|config| config.resolve(&BTreeMap::new()));
@@ -192,7 +194,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Runs the jobs of one offsets partition, and reports their ends to its mailbox.
+    /// Returns a sink that runs the store jobs of one offsets partition and sends their outcomes to
+    /// its mailbox.
     pub(in crate::group) fn job_sink(
         &self,
         mailbox: WeakSender<Envelope<AllGroups>>,
@@ -200,7 +203,7 @@ impl GroupCoordinator {
         let store = self.share.get().map(|host| Arc::clone(&host.store));
         let clock = self.coordinators.clock();
         Box::new(move |job: StoreJob| {
-            // A job that is not run times out.
+            // Without a store, drop the job. The coordinator times it out.
             let Some(store) = &store else { return };
             let (group_id, started_ms, mailbox) = (job.group_id, job.started_ms, mailbox.clone());
             let time_max = time_left(started_ms, clock.now_ms());
@@ -210,7 +213,7 @@ impl GroupCoordinator {
                     started_ms,
                     outcomes: applying.await,
                 };
-                // A coordinator that misses this finds the partitions pending in its log.
+                // Ignore errors: a later coordinator finds the partitions still pending in the log.
                 let request = AnyRequest::Share(group_id, None, ended);
                 drop(coordinators::ask(mailbox.upgrade(), request).await);
             }));

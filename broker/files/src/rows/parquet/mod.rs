@@ -47,7 +47,7 @@ pub(super) fn read(
             let nested = Vec::from_iter(columns.iter().filter(|it| it.is_nested()));
             for row in 0..rows {
                 count += 1;
-                // A string that is marked as JSON may be none.
+                // Validate these cells, because a string annotated as JSON may not be valid JSON.
                 let mut texts = nested.iter().map(|it| it.texts.get(row));
                 let invalid = |json| Some((json, serde_json::from_str::<&RawValue>(json).err()?));
                 if let Some((json, error)) = texts.find_map(invalid) {
@@ -74,7 +74,7 @@ struct Column<'g> {
 
 enum Source<'g> {
     Flat(Box<ColumnReader>),
-    /// Only the library's reader of rows assembles lists, maps and groups.
+    /// Lists, maps and groups, which only the `parquet` crate's row iterator can assemble.
     Nested(Box<RowIter<'g>>),
 }
 
@@ -131,7 +131,7 @@ impl<'g> Column<'g> {
         matches!(self.source, Source::Nested(_))
     }
 
-    /// Replaces the texts with those of the next rows.
+    /// Reads the next `rows` values of the column into `texts`, replacing the previous batch.
     fn read(&mut self, rows: usize) -> Result<(), ParquetError> {
         let (texts, leaves) = (&mut self.texts, Leaves(self.leaves, 1));
         texts.json.clear();
@@ -212,7 +212,7 @@ impl Batch<'_> {
         self.write(values.into_iter(), &levels, write)
     }
 
-    /// Validates all strings as one text, which is several times faster.
+    /// Reads a string column. Validating UTF-8 once for the whole batch is several times faster.
     fn read_strings(
         self,
         reader: &mut ColumnReaderImpl<ByteArrayType>,
@@ -232,7 +232,7 @@ impl Batch<'_> {
         })
     }
 
-    /// The values that are not NULL, and the definition level of each row.
+    /// Decodes a batch into its non-NULL values and the definition level of each row.
     fn decode<T: DataType>(
         &self,
         reader: &mut ColumnReaderImpl<T>,
@@ -261,7 +261,7 @@ impl Batch<'_> {
     }
 }
 
-/// The warning for times of which the library keeps only the milliseconds.
+/// Returns a warning if a column has INT96 times, which the `parquet` crate cuts to milliseconds.
 pub(super) fn on_times(file: &File) -> Option<String> {
     let reader = guarded(0, || SerializedFileReader::new(file.try_clone()?)).ok()?;
     let columns = reader.metadata().file_metadata().schema_descr().columns();
@@ -274,7 +274,8 @@ pub(super) fn on_times(file: &File) -> Option<String> {
     ))
 }
 
-/// The library panics on types that it lacks, such as INTERVAL, and on some damage.
+/// Runs `read` and converts its errors and panics to an `Error`. The `parquet` crate panics on
+/// unsupported types, such as INTERVAL, and on some corrupt files.
 fn guarded<T>(rows: u64, read: impl FnOnce() -> Result<T, ParquetError>) -> Result<T, Error> {
     let cause = match catch_unwind(AssertUnwindSafe(read)) {
         Ok(Ok(value)) => return Ok(value),

@@ -1,4 +1,4 @@
-//! The values of Parquet as JSON. Decimals and times keep all their digits.
+//! Converts Parquet values to JSON. Decimals and times keep all their digits.
 
 use core::fmt::NumBuffer;
 
@@ -12,12 +12,13 @@ use streamgauge_physical_plan::plan::timestamp_text;
 
 use crate::time::DAY_MS;
 
-/// The leaf columns of a value, and the number of names that their paths have in common.
+/// The leaf columns of a value, and the length of the path prefix that they share.
 #[derive(Clone, Copy)]
 pub(super) struct Leaves<'s>(pub &'s [ColumnDescPtr], pub usize);
 
 impl<'s> Leaves<'s> {
-    /// The leaves of each member of a group or a map entry, below the levels that wrap a list.
+    /// Splits the leaves among the `count` members of a group or map entry, skipping the path
+    /// levels that only wrap a list.
     fn members(self, count: usize) -> impl Iterator<Item = Leaves<'s>> {
         let name = |leaf: &'s ColumnDescPtr, depth: usize| leaf.path().parts().get(depth);
         let (first, last, mut depth) = (self.0.first(), self.0.last(), self.1);
@@ -122,14 +123,14 @@ pub(super) fn write(field: &Field, leaves: Leaves<'_>, json: &mut String) {
     }
 }
 
-/// The text of a time or of bytes.
+/// Formats a date, time or byte array as a string. `None` for any other type.
 fn text_of(field: &Field, logical: Option<&LogicalType>) -> Option<String> {
     let digits_of = |unit: &TimeUnit| match unit {
         TimeUnit::MILLIS => 0,
         TimeUnit::MICROS => 3,
         TimeUnit::NANOS => 6,
     };
-    // `digits` are those below a millisecond.
+    // Formats a time without a zone. `digits` is the number of sub-millisecond digits in `count`.
     let local = |count: i64, digits: u32| {
         let per_ms = 10_i64.pow(digits);
         let mut text = timestamp_text(count.div_euclid(per_ms));
@@ -157,7 +158,7 @@ fn text_of(field: &Field, logical: Option<&LogicalType>) -> Option<String> {
         }
         (Field::Bytes(bytes), _) => match (uuid::Uuid::from_slice(bytes.data()), bytes.as_utf8()) {
             (Ok(uuid), _) if logical == Some(&LogicalType::Uuid) => uuid.to_string(),
-            // Impala and old Spark do not mark their strings.
+            // Treat valid UTF-8 as text: Impala and old Spark do not annotate strings.
             (_, Ok(text)) => text.to_owned(),
             _ => BASE64_STANDARD.encode(bytes.data()),
         },

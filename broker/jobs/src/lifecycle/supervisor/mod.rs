@@ -1,4 +1,4 @@
-//! The supervisor: keeps the running jobs in step with the derived topics that are declared.
+//! The supervisor: reconciles the running jobs with the declared derived topics.
 
 mod times;
 mod versions;
@@ -35,10 +35,10 @@ use crate::status::{JobKey, JobState, StatusCell, StatusRegistry};
 
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// A job that has run for this long is retried with the shortest delay again.
+/// The restart backoff is reset once a job has run for this long.
 const STEADY_AFTER: Duration = Duration::from_secs(5);
 
-/// Follows the metadata until it is told to stop, then stops all jobs cleanly.
+/// Reconciles jobs with the metadata until `stop` is set, then stops all jobs cleanly.
 pub async fn supervise(
     cluster: Arc<dyn JobCluster>,
     config: JobsConfig,
@@ -113,7 +113,7 @@ async fn supervise_own(
     while supervisor.tasks.join_next().await.is_some() {}
 }
 
-/// Returns once a job has become this broker's to run, or has stopped being so.
+/// Returns once any job has moved to or away from this broker.
 async fn places_changed(cluster: Arc<dyn JobCluster>, places: Vec<(String, bool)>) {
     let are_all_here = places.iter().all(|(_, here)| *here);
     loop {
@@ -159,21 +159,21 @@ struct Supervisor {
     jobs: BTreeMap<JobKey, SupervisedJob>,
     tasks: JoinSet<Result<(), JobError>>,
     names: BTreeMap<Id, JobKey>,
-    /// When to look again for internal topics to delete, and for versions to give up.
+    /// When to check again for internal topics to delete and stuck versions to abandon.
     sweep_at: Option<Instant>,
 }
 
 struct SupervisedJob {
-    /// The derived topic. It changes when a topic is deleted and created again.
+    /// The derived topic's id, which changes if the topic is deleted and recreated.
     topic_id: Uuid,
     compiled: Compiled,
-    /// Since when the version, which is to end, has been waiting.
+    /// Since when the version has been unable to run in its `End` phase.
     stuck_since: Option<Instant>,
     running: Option<JobSpec>,
     stop: watch::Sender<bool>,
-    /// The spec with which the job failed for good. The job is started again only with another one.
+    /// The spec with which the job failed permanently. It restarts only if the spec changes.
     dead: Option<JobSpec>,
-    /// Whether this broker was to run the job when that was last checked.
+    /// Whether the job was assigned to this broker at the last check.
     runs_here: bool,
     retry_at: Option<Instant>,
     backoff: Backoff,
@@ -182,7 +182,7 @@ struct SupervisedJob {
     started_at: Option<Instant>,
 }
 
-/// How often to check which jobs this broker is to run.
+/// How often to check which jobs are assigned to this broker.
 const PLACES_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to try to delete internal topics that are no longer needed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -191,7 +191,7 @@ impl Supervisor {
     async fn reconcile(&mut self) {
         self.sweep_at = None;
         let declared = self.cluster.derived_topics();
-        // Compile all of them first: a job needs to know the one that makes its source topic.
+        // Compile all jobs first, since a job needs the plan of the job that writes its source.
         for (key, topic, version) in versions(&declared) {
             self.compile(&key, topic, version);
             let gaps = self.cluster.job_gaps(topic.topic_id);
@@ -226,7 +226,7 @@ impl Supervisor {
             .entry(key.clone())
             .or_insert_with(|| SupervisedJob::new(topic.topic_id, compile()));
         if job.topic_id != topic.topic_id {
-            // The deleted topic's job keeps its own status while it stops.
+            // Detach the status: the deleted topic's job keeps updating it while it stops.
             self.statuses.remove(key);
             job.stop.send_replace(true);
             *job = SupervisedJob {
@@ -243,7 +243,7 @@ impl Supervisor {
     }
 
     async fn reconcile_job(&mut self, key: &JobKey, topic: &DerivedTopic, version: &Version) {
-        // A source may have been created while the jobs before this one were prepared.
+        // Compile again: a source may have been created while earlier jobs were prepared.
         self.compile(key, topic, version);
         let Some(job) = self.jobs.get_mut(key) else {
             return;
@@ -340,7 +340,7 @@ impl Supervisor {
         }
     }
 
-    /// The internal topic of the job that makes a topic, once that job has begun.
+    /// The internal topic of the job that writes `topic`, once that job has begun.
     fn internal_of(&self, topic: &str) -> Option<TopicInfo> {
         self.cluster
             .topic(&self.cluster.derived_topic(topic)?.internal_topic())
@@ -413,7 +413,7 @@ impl Supervisor {
                 let reason = self.cluster.pause_reason(name).unwrap_or_else(|| {
                     format!("{PAUSED}; to resume it: `streamgauge job resume {name}`")
                 });
-                // Nobody looks at the sources now, so their lag is not known.
+                // Clear the source statuses, since a paused job does not track its lag.
                 status.update(|status| status.sources.clear());
                 (
                     job.running.is_none() && status.set(JobState::Paused, Some(&reason)),
@@ -456,7 +456,7 @@ impl Supervisor {
             .as_ref()
             .is_some_and(|spec| spec.version.declaration != job.compiled.declaration)
         {
-            // The job may have noted some while it was being stopped.
+            // Discard unused records that the old declaration's job reported while stopping.
             status.forget_unused_records();
         }
         let Err(error) = result else { return };
@@ -464,7 +464,7 @@ impl Supervisor {
         let mut state = JobState::Restarting;
         match &error {
             JobError::Retry(_) | JobError::Storage(..) if was_asked => return,
-            // The job has not failed, and its status says what it waits for.
+            // A storage outage is not a job failure, and the status already reports it.
             JobError::Storage(..) => return job.retry_later(),
             JobError::Retry(_) => {
                 job.retry_later();
@@ -508,8 +508,8 @@ impl Supervisor {
         }
     }
 
-    /// Stops the jobs of topics that no longer exist, and deletes their internal topics. This
-    /// includes topics that were left when the broker last stopped.
+    /// Stops the jobs of topics that no longer exist, and deletes their internal topics, including
+    /// any left over from before the broker's last shutdown.
     async fn drop_undeclared(&mut self, declared: &BTreeSet<JobKey>) {
         let gone: Vec<JobKey> = self
             .jobs
@@ -546,8 +546,8 @@ impl Supervisor {
             if key.is_none_or(is_needed) {
                 continue;
             }
-            // The broker that leads the internal topic deletes it. That may become this broker, so
-            // keep looking until the topic is gone.
+            // Only the internal topic's leader deletes it. Leadership may move to this broker, so
+            // keep checking until the topic is gone.
             self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
             if !self.cluster.runs_here(&topic) {
                 continue;
@@ -567,7 +567,7 @@ impl Supervisor {
         running.is_some_and(|spec| spec.staging.is_some())
     }
 
-    /// For each internal topic, whether this broker was to run its job when that was last checked.
+    /// For each internal topic, whether its job was assigned to this broker at the last check.
     fn places(&self) -> Vec<(String, bool)> {
         let jobs = self.jobs.iter();
         jobs.map(|((name, number), job)| (aggregation_topic(name, *number), job.runs_here))

@@ -21,7 +21,8 @@ impl Supervisor {
             return Ok(TimeSpec::Records);
         };
         if plan.rules.as_ref().is_some_and(|it| !it.follow_clock()) {
-            // Its internal topic is a change of the metadata, after which this is looked at again.
+            // Wait for the source job's internal topic. Creating it triggers another
+            // reconciliation.
             let internal = self.internal_of(source);
             let internal = internal.ok_or_else(|| {
                 let reason = format!("the job that writes topic '{source}' has not begun");
@@ -52,11 +53,11 @@ impl Supervisor {
             true => self.result_disorder_ms(source, &mut (CHAIN_JOBS_MAX + 1)),
             false => None,
         };
-        // Until the other job has begun, the records alone tell. Its internal topic is a change of
-        // the metadata, after which this is looked at again.
+        // Until the source job has begun, only the records drive the watermark. Creating its
+        // internal topic changes the metadata, which triggers another reconciliation.
         let internal = self.internal_of(source);
         let is_unsorted = |plan: &Plan| plan.is_stateless() || plan.passes_history_unsorted();
-        // Tasks that write to the same partition may be any length of time apart.
+        // Results of several tasks that share a partition can be arbitrarily out of order.
         let derived = self.cluster.derived_topic(source);
         let was_shared = derived.is_some_and(|it| it.versions.had_several_writers());
         let shared = self.plan(source);
@@ -68,7 +69,7 @@ impl Supervisor {
             return Ok(TimeSpec::Interleaved { internal, slack_ms });
         }
         Ok(match disorder_ms.zip(internal) {
-            // Such a job also passes on the records that are behind its watermark.
+            // An unsorted source job also forwards records that are behind its watermark.
             Some((_, internal)) if self.plan(source).is_some_and(is_unsorted) => {
                 TimeSpec::Results {
                     internal,
@@ -85,7 +86,7 @@ impl Supervisor {
                     None if plan.reads_as_changelog(source) && self.is_unordered(source) => {
                         UNORDERED
                     }
-                    // The rows of a table that are written together are in no order of time.
+                    // Table rows that are released together after a backlog are not in time order.
                     None if self.plan(source).is_some_and(Plan::holds_back_backlogs) => UNORDERED,
                     _ => disorder_ms.saturating_add(lag_ms.unwrap_or(0)),
                 },
@@ -94,9 +95,9 @@ impl Supervisor {
         })
     }
 
-    /// The results of a reset follow those that they replace, however old these are. Early results
-    /// follow the fastest source partition, however far that is ahead of the watermark. The rows
-    /// that a backlog has held back have any of its times.
+    /// True if a derived topic's results can be arbitrarily out of order. That holds for a reset's
+    /// results, which come after those that they replace, for early results, which follow the
+    /// fastest source partition, and for rows held back during a backlog.
     fn is_unordered(&self, topic: &str) -> bool {
         let derived = self.cluster.derived_topic(topic);
         derived.is_some_and(|derived| derived.versions.has_recomputed)
@@ -105,8 +106,8 @@ impl Supervisor {
             })
     }
 
-    /// How far the results in a derived topic lie behind earlier ones, at most. `None` if no job
-    /// makes the topic.
+    /// The maximum out-of-orderness of a derived topic's results. `None` if no job writes the
+    /// topic.
     fn result_disorder_ms(&self, topic: &str, jobs_left: &mut u32) -> Option<i64> {
         let plan = self.plan(topic)?;
         *jobs_left = jobs_left.checked_sub(1)?;

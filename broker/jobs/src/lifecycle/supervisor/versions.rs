@@ -1,5 +1,5 @@
-//! The steps that the supervisor asks of the controller: to bind a version again, to replace it, to
-//! move it to the current planner, and to give it up.
+//! The version steps that the supervisor requests from the controller: rebind, replan, migrate to
+//! the current planner, and give up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::lifecycle::replan::replan;
 use crate::partitions::cluster::DerivedTopic;
 use crate::status::{JobKey, JobState};
 
-/// A version that is to end is given up once it has waited for something this long.
+/// A version in its `End` phase is abandoned once it has been unable to run for this long.
 const ENDING_PATIENCE: Duration = Duration::from_secs(10);
 
 impl Supervisor {
-    /// A job that has not begun is bound to the sources that it has now. One that has begun must
-    /// not add up the records of a source that has become a table.
+    /// Rebinds a job that has not begun to its current sources. Stops a job that has begun if a
+    /// source has become a table, since the job would add up records that replace each other.
     pub(super) async fn check_bindings(
         &mut self,
         key: &JobKey,
@@ -40,7 +40,7 @@ impl Supervisor {
                 .cluster
                 .topic(&aggregation_topic(name, version.number))
                 .is_none();
-        // Until such a job begins, it may be bound anew and become a table.
+        // Wait for a source job that has not begun, since a rebind may still make it a table.
         let is_unsettled = |source: &&str| {
             self.plan(source)
                 .is_some_and(|plan| plan.writes_records() && plan.rules.is_none())
@@ -55,7 +55,7 @@ impl Supervisor {
             let reason = format!("the job that writes topic '{source}' has not begun");
             return Err(NotYet::Waiting(reason));
         }
-        // The sources may have been created after the job.
+        // The layout may be outdated, since the sources may have been created after the job.
         let wants_layout = || {
             let partitions_of = |source: &str| Some(self.cluster.topic(source)?.partitions);
             let (text, upserts) = (&version.declaration, version.upserts());
@@ -81,8 +81,9 @@ impl Supervisor {
         }
     }
 
-    /// Returns true if the controller has replaced the version; see [`replan`]. A version that has
-    /// not begun waits for that answer, since it would count each revision as a new record.
+    /// Requests a new version if [`replan`] calls for one, and returns true if the controller
+    /// accepts. On an error, a version that has not begun must wait, or it would count each
+    /// revision as a new record.
     pub(super) async fn asks_for_replan(
         &mut self,
         key: &JobKey,
@@ -130,10 +131,12 @@ impl Supervisor {
         })
     }
 
-    /// Asks the controller to move one job from the legacy planner, and says why others stay.
+    /// Asks the controller to migrate one job from the legacy planner, and sets advice in the
+    /// status of jobs that cannot migrate.
     ///
-    /// A move restarts the job and the rules over it, which only the next round of the supervisor
-    /// completes. So all moves in one round would stop these jobs until the last was stored.
+    /// Only one job migrates per round. A migration restarts the job and its alert rules, which
+    /// takes until the supervisor's next round, so migrating all at once would stop them all until
+    /// the last was stored.
     pub(super) async fn migrate_next(&mut self, declared: &[DerivedTopic]) {
         let cluster = Arc::clone(&self.cluster);
         let is_stopping = |job: &SupervisedJob| job.running.is_some() && *job.stop.borrow();
@@ -170,7 +173,8 @@ impl Supervisor {
                 continue;
             }
             self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
-            // A job that cannot name its cut would be left with two versions.
+            // Migrate only a running job. Any other cannot report its cut, and would keep two
+            // versions.
             let runs = status.update(|status| status.state) == JobState::Running;
             if !runs || job.migrated_at.is_some_and(|at| at.elapsed() < RETRY_MAX) {
                 continue;
@@ -190,7 +194,8 @@ impl Supervisor {
         }
     }
 
-    /// Later versions do not wait for one whose source is gone, or which cannot even end.
+    /// Abandons an old version that has lost its source or cannot finish its `End` phase, so that
+    /// later versions do not wait for it.
     pub(super) async fn give_up_if_stuck(
         &mut self,
         key: &JobKey,
@@ -220,7 +225,8 @@ impl Supervisor {
                 .any(|source| self.cluster.topic(source).is_none()),
             Err(_) => true,
         };
-        // Without its cut, the next version would write everything again. Only a reset may do that.
+        // Keep a version that has yet to report its cut. Without it, the next version would write
+        // everything again, which only a reset may do.
         let is_awaited = matches!(topic.versions.all(), [.., own, next] if own == version && next.begin == Begin::Pending);
         let owes_cut = is_awaited
             && self

@@ -17,16 +17,16 @@ use crate::state::internal::{Entry, Fence, classify};
 use crate::status::RecordExample;
 
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// Applying pauses while a checkpoint needs more memory than this, because its groups change faster
-/// than it is written.
+/// Applying pauses while a checkpoint in progress uses this much memory, which happens if groups
+/// change faster than they are written.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
 
-/// The longest wait for other jobs to restore their states. Some may never start.
+/// The longest wait for other jobs to restore their state, since some may never start.
 const RESTORES_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Running {
     /// Applies one chunk of the log. Returns false if there is none, if outputs or a checkpoint
-    /// must be sent first, or if the state is full and no window ends.
+    /// must be sent first, or if the state is full and no window can close.
     pub(super) async fn apply_available(&mut self) -> Result<bool, JobError> {
         self.awaits_restores = self.restored_at.elapsed() < RESTORES_TIME_MAX
             && self
@@ -122,14 +122,14 @@ impl Running {
         Ok(true)
     }
 
-    /// The first stage has checked the epoch of what it sends on. But nobody waits for the
-    /// exchanges between the tasks of one stage, so these must cause no results once the version
-    /// ends.
+    /// Whether to apply an exchange batch. The first stage has already checked its epoch. Exchanges
+    /// from peers are ignored after the version's last fence: nothing waits for them, so they must
+    /// not produce results.
     fn takes_exchange(&self, batch: &Bytes) -> bool {
         !self.fence.is_last || !self.merger.is_from_peer(batch)
     }
 
-    /// True while a later stage is far behind.
+    /// True while this task must pause because a later stage lags.
     pub(super) fn is_held_back(&self) -> bool {
         self.task.internal_partition < *self.task.links.held_below.borrow()
     }
@@ -155,8 +155,8 @@ impl Running {
         }
     }
 
-    /// Sends the next results of a batch that has very many. Returns false if others or a
-    /// checkpoint must be sent first, or if the state is full.
+    /// Sends the next results of a batch that produces very many. Returns false if earlier outputs
+    /// or a checkpoint must be sent first, or if the state is full.
     pub(super) fn send_more(&mut self) -> Result<bool, JobError> {
         if self.outputs.is_full()
             || self.is_held_back()
@@ -186,7 +186,7 @@ impl Running {
         Ok(true)
     }
 
-    /// Has the merger do a portion of a batch. The task is at work until the batch's last portion.
+    /// Runs one portion of a batch on the merger. The activity stays marked until the last portion.
     fn work(
         &mut self,
         portion: impl FnOnce(&mut Merger) -> Result<Outputs, MergeError>,
@@ -227,7 +227,7 @@ impl Running {
         };
         self.checkpoints.note_applied(batch.len());
         if is_new && outputs.refused.is_none() {
-            // An exchange has no offset counts, but its rows may turn out late or unreadable.
+            // Use empty counts for an exchange, since its rows may still be late or unreadable.
             let of_exchange = self.task.is_later_stage.then(OffsetCounts::default);
             self.ledger_writer
                 .begin(offset_counts.or(of_exchange), late_at_ms);
@@ -255,7 +255,7 @@ impl Running {
         Ok(true)
     }
 
-    /// Sends outputs, and notes the records among them that are in no result.
+    /// Sends outputs, and accounts for the records that were late, unreadable or dropped.
     fn send(&mut self, mut outputs: Outputs) -> Result<(), JobError> {
         (self.checkpoints).note_work(self.disk.bytes as u64, (self.task.clock)());
         if outputs.results.len() + outputs.late.len() + outputs.dead_letters.len() > 0 {
@@ -293,9 +293,9 @@ impl Running {
             (self.outputs).send_exchange(&batch, self.result_bytes_max, now_ms)?;
         }
         match (self.fence.is_staging, self.task.version.is_staging()) {
-            // This is a replay, and the derived topic has got these rows from the staging topic.
+            // Skip replayed results: they were already copied from the staging topic.
             (true, false) => self.outputs.skip_results(&mut outputs),
-            // A checkpoint would count results that the derived topic lacks.
+            // Fail, since a checkpoint would count results that the derived topic lacks.
             (false, true) if !outputs.results.is_empty() => {
                 let reason = "another broker has replaced the earlier results";
                 return Err(JobError::Retry(reason.to_owned()));
@@ -306,7 +306,7 @@ impl Running {
     }
 }
 
-/// Reads the next batches from an offset on. Returns the offset after them as well.
+/// Reads the next batches starting at `offset`. Returns them with the offset that follows.
 pub(super) async fn read_batches(
     log: &dyn JobLog,
     offset: i64,

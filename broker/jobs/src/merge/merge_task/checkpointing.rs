@@ -32,7 +32,8 @@ impl MergeTask {
         ])
     }
 
-    /// State is stored by position, so another plan of the same text would misread it.
+    /// Fails if this release plans the same query with a different state layout than the checkpoint
+    /// has. State is stored by position, so it would be misread.
     fn check_layout(&self, plan: &Plan, checkpoint: &CheckpointMeta) -> Result<(), JobError> {
         match checkpoint
             .layout
@@ -117,7 +118,7 @@ impl Running {
         }
         let mut checkpoint = checkpoint;
         if let Some(it) = checkpoint.as_mut().filter(|it| it.fence.is_staging) {
-            // These may be offsets of the staging topic.
+            // Discard the output end offsets, since they may refer to the staging topic.
             it.output_ends.clear();
         }
         let outputs = OutputWriter::open(
@@ -150,7 +151,7 @@ impl Running {
             .map(|checkpoint| *checkpoint.fence)
             .unwrap_or_default();
         merger.set_scope(fence.scope.clone());
-        // The merger's own plan may be that of earlier alert rules.
+        // Apply the task's limits, since the merger's plan may be from earlier alert rules.
         merger.set_limits(task.limits);
         Ok(Running {
             checkpointed_rows: merger.counters().rows,
@@ -196,17 +197,17 @@ impl Running {
             }
             false => (self.checkpoints).is_due(self.merger.state_size().bytes, now_ms),
         };
-        // Batches are applied between the flushes of a large cache.
+        // Let a large cache be flushed first, so that batches are applied between the flushes.
         (is_due || self.checkpoints.is_due_early())
             && self.merger.is_done()
             && !self.merger.wants_flush()
     }
 
-    /// Waits until all outputs so far are committed. Otherwise a restored state could skip an
-    /// output that was never appended.
+    /// Starts a checkpoint once all outputs so far are committed. Otherwise a restored state could
+    /// skip an output that was never appended.
     pub(super) async fn begin_checkpoint(&mut self) -> Result<(), JobError> {
         self.outputs.drain().await?;
-        // The snapshot would flush all changed cells at once.
+        // Flush run by run first, since the snapshot would flush all changed cells at once.
         let flushed_before = self.runs.flushed_bytes;
         while self.flush()? {
             while self.awaits_commits() {
@@ -224,11 +225,11 @@ impl Running {
         self.may_read_runs(|merger| merger.begin_snapshot(extent));
         self.write_flushed()?;
         let meta = CheckpointMeta {
-            // Not made from the clock, which may go back between two starts.
+            // The id is random, since the clock may go back between two starts.
             id: Uuid::new_v4().as_u128() as u64,
             after,
-            // The runs after the last applied batch would stay in the log of an idle job. Earlier
-            // releases, which have no runs, go on from that batch.
+            // With runs, use the read position, or the runs after the last applied batch would stay
+            // in an idle job's log. Earlier releases, which have no runs, resume from that batch.
             state_offset: match self.merger.uses_runs() {
                 true => self.position,
                 false => self.merger.next_offset(),
@@ -253,7 +254,7 @@ impl Running {
         Ok(())
     }
 
-    /// Passes on as many chunks of the snapshot as the checkpoint can take now.
+    /// Writes as many snapshot chunks as the checkpoint writer currently accepts.
     pub(super) fn write_chunks(&mut self) -> Result<(), JobError> {
         let (partition, offset) = (self.task.internal_partition, self.position);
         (self.checkpoints).list_runs(&self.runs.reader, (self.task.clock)())?;
@@ -280,8 +281,8 @@ impl Running {
         Ok(())
     }
 
-    /// Leaves a checkpoint of everything applied, so that the next start replays little and nothing
-    /// twice.
+    /// Writes a final checkpoint of everything applied, so that the next start replays little and
+    /// nothing twice.
     pub(super) async fn finish(&mut self) -> Result<(), JobError> {
         self.runs.writer.cancel_maintenance();
         if !self.runs.live().is_empty() {
@@ -290,13 +291,14 @@ impl Running {
         while !self.merger.is_done() {
             self.flush_if_due()?;
             if self.send_more()? {
-                // A batch may take very long, and the task is dropped if it does not end in time.
+                // Yield, so that the task can be aborted if a long batch exceeds the stop timeout.
                 tokio::task::yield_now().await;
             } else if self.runs.writer.is_flushing() {
                 let written = self.runs.writer.next().await?;
                 self.take_run(written)?;
             } else if self.is_interrupted || self.is_held_back() || self.runs.is_obstructed() {
-                // No checkpoint can begin within a batch. The next task replays it.
+                // Stop without a new checkpoint: none can begin mid-batch. The next task replays
+                // it.
                 return self.write_checkpoint().await;
             } else {
                 self.outputs.next_answer().await?;

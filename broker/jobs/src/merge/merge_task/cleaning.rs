@@ -1,12 +1,12 @@
 //! Keeps the internal log within [`LOG_PER_STATE`] times the size of the runs.
 //!
-//! Only a prefix of the log can be deleted, so the oldest chunk of a run keeps all that came after
-//! it. *Cleaning* copies the oldest chunks to the log's end, and a checkpoint then cuts the log. A
-//! compaction could do the same, but a restart loses all its work and leaves its output in the log.
-//! A copy counts as soon as it is committed, also for the next task.
+//! Only a prefix of the log can be deleted, so the oldest live chunk of a run retains everything
+//! after it. *Cleaning* copies the oldest chunks to the log's end, and a checkpoint then deletes
+//! the prefix. A compaction could do the same, but a restart loses its progress and leaves its
+//! output in the log. A copy takes effect as soon as it is committed, even across a restart.
 //!
-//! All decisions follow from the sizes of the log and the runs, and none from what this task has
-//! done so far. So they are the same after any restarts.
+//! All decisions depend only on the sizes of the log and the runs, not on this task's history, so
+//! restarts do not affect them.
 
 use std::ops::Range;
 
@@ -16,23 +16,25 @@ use streamgauge_stream::state::sst::RunSource;
 use super::Running;
 use crate::state::scan::run_chunks;
 
-/// Cleaning begins at one less, which leaves room for a compaction of all runs.
+/// The maximum ratio of log size to run size. Cleaning begins at one less, which leaves room for a
+/// compaction of all runs.
 pub(super) const LOG_PER_STATE: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct Cleaning {
-    /// The size of the runs that earlier tasks have left in the part of the log that is replayed.
+    /// The size of the runs that earlier tasks wrote to the part of the log that is replayed.
     inherited_bytes: u64,
     /// True while applying must wait for cleaning.
     pub is_behind: bool,
-    /// True if the log was too long for a compaction that is due.
+    /// True if a due compaction was refused because the log would grow too long.
     pub is_compaction_refused: bool,
     /// True while the broker's internal logs are past their limit.
     pub are_logs_full: bool,
 }
 
 impl Running {
-    /// Looks at what earlier tasks have appended since the restored checkpoint's state.
+    /// Scans the log after the restored checkpoint for run chunks from earlier tasks, and starts
+    /// cleaning if needed.
     pub(super) fn examine_log(&mut self) {
         let Some(replica) = self.runs.reader.replica() else {
             return;
@@ -50,7 +52,7 @@ impl Running {
         }
     }
 
-    /// Takes the next step, if the log is too long.
+    /// If the log is too long, requests a checkpoint to trim it or copies its oldest chunks.
     pub(super) fn clean_log(&mut self) {
         if self.checkpoints.is_writing() {
             return;
@@ -72,7 +74,7 @@ impl Running {
         }
     }
 
-    /// The most that a compaction may append. Small ones always run, or runs would pile up.
+    /// The most bytes that a compaction may append. Small ones always run, or runs would pile up.
     pub(super) fn compaction_bytes_max(&self) -> u64 {
         let sizes = self.sizes();
         let inherited = match self.position < self.live_from {
@@ -82,11 +84,11 @@ impl Running {
         (sizes.bound().saturating_sub(sizes.kept + inherited)).max(sizes.step())
     }
 
-    /// The multiple of the runs from which the log is cleaned.
+    /// The ratio of log size to run size above which cleaning starts.
     fn cleaned_from(&self, sizes: Sizes) -> u64 {
         let cleaning = &self.cleaning;
         if cleaning.is_compaction_refused && self.waits_for_disk() {
-            // The position stands still, so no chunk is copied twice.
+            // Clean everything. The position is not advancing, so no chunk is copied twice.
             return 0;
         }
         let is_tight = cleaning.is_compaction_refused
@@ -104,7 +106,7 @@ impl Running {
         }
     }
 
-    /// In whole segments.
+    /// The size of the log within `offsets`, measured in whole segments.
     fn log_bytes(&self, offsets: Range<i64>) -> u64 {
         self.runs.reader.replica().map_or(0, |replica| {
             (replica.bytes_before(offsets.end)).saturating_sub(replica.bytes_before(offsets.start))
@@ -112,7 +114,7 @@ impl Running {
     }
 }
 
-/// In bytes.
+/// The sizes that drive cleaning, in bytes.
 #[derive(Clone, Copy)]
 struct Sizes {
     /// The log up to the task's position, without combine's batches since the last checkpoint.
@@ -130,7 +132,7 @@ impl Sizes {
         self.times(LOG_PER_STATE).saturating_add(self.slack)
     }
 
-    /// So much is copied at a time, and is worth a checkpoint.
+    /// The number of bytes to copy at a time, and the least that a checkpoint should free.
     fn step(self) -> u64 {
         self.slack / 2
     }

@@ -10,14 +10,14 @@ use crate::error::JobError;
 use crate::state::internal::Fence;
 
 impl MergeTask {
-    /// The plan of the batches that follow a fence.
+    /// The plan for the batches that follow a fence.
     pub(super) fn plan_after(&self, fence: &Fence) -> Result<Arc<Plan>, JobError> {
         let text = fence.declaration.as_ref();
         let text = text.unwrap_or(&self.start.declaration);
         if *text == self.version.declaration {
             return Ok(Arc::clone(&self.plan));
         }
-        // This task would write the results with an outdated schema.
+        // The fence is newer than our metadata, so results would get an outdated schema.
         if fence.epoch > self.version.epoch {
             let reason = "the metadata here lacks a change of the job";
             return Err(JobError::Retry(reason.to_owned()));
@@ -42,14 +42,14 @@ impl Running {
         fence.declaration.is_some() && fence.epoch > self.fence.epoch
     }
 
-    /// Begins the conversion, if the fence has another plan. No checkpoint may be under way.
+    /// Starts converting the state if the fence changes the plan. Call only between checkpoints.
     pub(super) fn take_plan(&mut self, fence: &Fence, written_at_ms: i64) -> Result<(), JobError> {
         let plan = self.task.plan_after(fence)?;
         self.may_read_runs(|merger| merger.change_plan(plan, written_at_ms));
         self.write_flushed()
     }
 
-    /// True if a later fence has the cure for a state that is too large.
+    /// True if a later fence shortens the TTL, and so can shrink a state that is too large.
     pub(super) fn shortens_ttl_at(&self, fence: &Fence) -> Result<bool, JobError> {
         Ok(self.may_convert_at(fence)
             && self.merger.may_drain()

@@ -5,13 +5,13 @@ use super::cleaning::LOG_PER_STATE;
 use crate::state::disk::measure_logs;
 use crate::status::limits::{BrokerLimits, DiskUse, LimitStatus, StateStorage, full_state};
 
-/// The bound on the closed windows of a job that late records revise, in each stage.
+/// The size limit, per stage, for closed windows that are kept for revision by late records.
 const CLOSED_BYTES_MAX: usize = 1 << 30;
-/// Closed windows are seldom read, so a task with nothing else on disk needs no larger cache.
+/// The cache limit of a task that has only closed windows on disk, which are seldom read.
 const CLOSED_CACHE_BYTES_MAX: usize = 16 << 20;
 
 impl Running {
-    /// Gives the merger the limits that the broker has now.
+    /// Reports the merger's usage to the broker's budget, and applies the resulting limits.
     pub(super) fn update_limits(&mut self) -> BrokerLimits {
         let bytes = self.merger.state_bytes();
         let cluster = &self.task.cluster;
@@ -47,7 +47,7 @@ impl Running {
         self.merger.set_state_bytes_max(limits.of_partition);
         self.merger.set_memory_bytes_max(limits.share);
         self.merger.set_cache_bytes_max(self.cache_bytes_max);
-        // The disk's limit acts as a declared one, which also counts the state that is not cached.
+        // Enforce a full disk through the declared limit, which also counts uncached state.
         let mut declared = self.task.limits;
         if disk.is_full() && !is_only_closed {
             let fitting = bytes.logical as u128 * disk.share as u128 / disk.bytes as u128;
@@ -58,7 +58,7 @@ impl Running {
         limits
     }
 
-    /// See `Merger::wanted_floor`.
+    /// The floor to request to keep closed windows within budget; see `Merger::wanted_floor`.
     pub(super) fn wanted_floor(&self) -> Option<i64> {
         self.merger.floor()?;
         let (task, disk) = (&self.task, self.disk);
@@ -69,7 +69,7 @@ impl Running {
         let tasks = of_stage.unwrap_or(0..task.internal_partitions).len().max(1);
         let of_budget = self.share.closed_bytes_max(disk.of_all_jobs)
             / (LOG_PER_STATE as usize * self.replicas);
-        // The replaced versions of a lookup's table count towards a declared limit.
+        // Shrink near a declared limit, which includes superseded rows of lookup tables.
         let is_near = |limit: usize| self.merger.state_size().bytes > limit / 4 * 3;
         let must_shrink = !self.merger.has_only_closed_state_on_disk()
             && task.limits.state_bytes.is_some_and(is_near);
@@ -80,7 +80,7 @@ impl Running {
             .wanted_floor(if must_shrink { 0 } else { bytes_max })
     }
 
-    /// Follows the other tasks' use of memory, while this one has nothing to apply.
+    /// Evicts from an idle task's cache if other tasks' memory use has lowered its limit.
     pub(super) fn fit_cache(&mut self) {
         if self.share.cache_bytes() > self.cache_bytes_max {
             self.merger.evict();
@@ -88,7 +88,7 @@ impl Running {
         }
     }
 
-    /// True if the task's cache is so large that it must follow the other tasks' use of memory.
+    /// True if the cache is large enough that the task must poll for changes in its share.
     pub(super) fn has_large_cache(&self) -> bool {
         self.share.cache_bytes() > self.task.cluster.memory_bytes_max() / 256
     }
@@ -118,7 +118,7 @@ impl Running {
         }
     }
 
-    /// `None` if all state is in memory.
+    /// The state's memory and disk usage, or `None` if all state is in memory.
     pub(super) fn storage_status(&self) -> Option<StateStorage> {
         let bytes = self.merger.state_bytes();
         let has_limit = bytes.disk > 0 && self.disk.of_all_jobs < usize::MAX;

@@ -1,5 +1,5 @@
-//! The merge task of one internal partition: restores the state, replays the log, applies what
-//! commits, sends outputs and makes checkpoints.
+//! The merge task of one internal partition: restores the state, replays the log, applies newly
+//! committed batches, sends outputs and writes checkpoints.
 
 mod applying;
 mod checkpointing;
@@ -44,10 +44,10 @@ use relief::Pause;
 /// How often a task that waits for memory checks whether other jobs have freed some.
 const BUDGET_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The metadata wakes a task at most this often, since each new job changes it for all others.
+/// Metadata changes wake a task at most this often, since every new job notifies all others.
 const SETTINGS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Everything that a merge task is given.
+/// The inputs and dependencies of a merge task.
 pub struct MergeTask {
     pub plan: Arc<Plan>,
     pub internal_partition: i32,
@@ -61,12 +61,12 @@ pub struct MergeTask {
     pub(super) result_schema: Option<ResultSchema>,
     pub first_producer_id: i64,
     pub config: MergerConfig,
-    /// Says how much memory the state may take.
+    /// Provides the broker's limits, such as how much memory the state may use.
     pub cluster: Arc<dyn JobCluster>,
     pub policy: CheckpointPolicy,
     pub clock: Clock,
     pub requests: mpsc::Receiver<oneshot::Sender<MergeState>>,
-    /// From people who look at charts.
+    /// Requests for an anomaly rule's forecast, which charts display.
     pub forecast_requests: mpsc::Receiver<ForecastRequest>,
     pub links: MergeLinks,
     pub limits: Limits,
@@ -74,7 +74,7 @@ pub struct MergeTask {
     /// The derived partitions to which the task writes. Only the last stage has any.
     pub targets: Range<i32>,
     pub(super) exchange_logs: ExchangeLogs,
-    /// True if the task gets exchanges, and nothing from combine.
+    /// True if the task's input is exchanges from an earlier stage, not batches from combine.
     pub is_later_stage: bool,
     pub stop: watch::Receiver<bool>,
 }
@@ -96,7 +96,7 @@ struct Running {
     /// Batches below this offset are replayed; nobody is notified if they are refused.
     live_from: i64,
     fence: Fence,
-    /// That of the last batch. Exchanges pass it on to the stage that writes the results.
+    /// The result size limit from the last batch. Exchanges forward it to the last stage.
     result_bytes_max: usize,
     waiting: Vec<(i64, oneshot::Sender<MergeState>)>,
     /// Set while the state is too large for the next batch.
@@ -106,7 +106,7 @@ struct Running {
     share: Share,
     /// The number of replicas of the internal partition.
     replicas: usize,
-    /// These two are as of the last [`Running::update_limits`].
+    /// This and `disk` are as of the last [`Running::update_limits`].
     cache_bytes_max: usize,
     disk: DiskUse,
     /// The rows that the merger had counted at the last checkpoint.
@@ -115,25 +115,25 @@ struct Running {
     /// See [`Share::awaits_restores`].
     awaits_restores: bool,
     activity: Arc<Activity>,
-    /// Checkpoints are written between the portions of a batch.
+    /// A separate crash-detector activity, since checkpoints are written in the middle of batches.
     checkpoint_activity: Arc<Activity>,
     /// Batches below this offset are applied even if the state is full, because the last of them
-    /// ends a window.
+    /// closes a window.
     relief_at: i64,
-    /// The same, because more keys expire by then than these batches add.
+    /// Like `relief_at`, but because more keys expire by this offset than the batches add.
     drain_to: i64,
-    /// Which alert rules the merger evaluates by. `None` if there are none, or before the log names
-    /// them.
+    /// The alert rules that the merger evaluates. `None` if the job has none, or until they are
+    /// read from the log.
     rules: Option<StartMark>,
-    /// Set while the task's own rules are on their way to the log.
+    /// The in-flight append of the task's own alert rules, if any.
     changing_rules: Option<BoxFuture<'static, Result<i64, LogError>>>,
-    /// How long to wait before they are written.
+    /// The delay before the next append of the alert rules.
     rules_pause: Duration,
 }
 
 impl MergeTask {
-    /// Runs until it is told to stop. `found` is what [`crate::state::scan::scan`] has found in the
-    /// log, if that was scanned already.
+    /// Runs until it is stopped. `found` is the result of [`crate::state::scan::scan`], if the log
+    /// has already been scanned.
     pub fn run(self, found: Option<Found>) -> impl Future<Output = Result<(), JobError>> {
         let restoring = self.cluster.state_budget().begin_restore();
         self.restore_and_run(found, restoring)
@@ -165,8 +165,7 @@ impl MergeTask {
         if let Some(error) = running.merger.run_error().cloned() {
             result = Err(running.runs.reader.failure(&error).await);
         }
-        // Everything sent must be answered before another task begins. Otherwise that one could not
-        // be sure of the last sequences.
+        // Wait for all in-flight outputs, so that the next task finds the final sequence numbers.
         let drained = running.outputs.drain().await;
         result.and(drained)
     }
@@ -205,7 +204,7 @@ impl Running {
             let has_flushed = self.maintain_runs()?;
             let progressed =
                 has_applied || has_flushed || (was_behind && !self.is_behind_with_runs());
-            // A handover that follows the answer must find the version's gaps.
+            // Publish the ledger before responding, so that a handover sees the version's gaps.
             if let Some(ledger) = self.ledger_writer.take_change() {
                 let status = &self.task.links.status;
                 status.set_losses(
@@ -227,7 +226,7 @@ impl Running {
             }
             let now_ms = (self.task.clock)();
             let due_in = self.checkpoints.due_at_ms() - now_ms;
-            // No checkpoint begins within a batch, which may wait for a limit or a later stage.
+            // Poll less often mid-batch: no checkpoint can begin, and the batch may be blocked.
             let least_ms = if self.merger.is_done() { 1 } else { 100 };
             let due = Duration::from_millis(due_in.max(least_ms).unsigned_abs());
             let follows_others = self.pause.is_some()
@@ -241,20 +240,22 @@ impl Running {
                 Some(reply) = self.task.requests.recv() => {
                     self.waiting.retain(|(_, reply)| !reply.is_closed());
                     if self.task.is_later_stage {
-                        // The tasks that append here may run on other brokers.
+                        // Catch up first, since the tasks that append here may run on other
+                        // brokers.
                         self.task.log.catch_up().await?;
                     }
-                    // All appends that have had answers are below this offset.
+                    // Respond once the task reaches this offset, which follows all acknowledged
+                    // appends.
                     self.waiting.push((self.task.log.appended_end(), reply));
                 }
                 Some(forecast_request) = self.task.forecast_requests.recv() => {
                     let ForecastRequest { group, alert, starts_ms, reply } = forecast_request;
-                    // Whoever has asked may be gone.
+                    // The requester may have gone away.
                     drop(reply.send(self.merger.forecast_at(&group, &alert, &starts_ms)));
                 }
                 answered = self.outputs.next_answer(), if !self.outputs.is_drained() => answered?,
                 changed = answer_of(&mut self.changing_rules), if self.changing_rules.is_some() => {
-                    // The batch comes back with the log.
+                    // The rules take effect when their batch is read back from the log.
                     changed?;
                 }
                 written = self.checkpoints.advance(now_ms), if self.checkpoints.is_appending() => {
@@ -283,7 +284,7 @@ async fn changed_from(
     settings.changed().await
 }
 
-/// Waits for an append, if there is one.
+/// Waits for the in-flight append of alert rules, if there is one.
 async fn answer_of(
     append: &mut Option<BoxFuture<'static, Result<i64, LogError>>>,
 ) -> Result<(), JobError> {

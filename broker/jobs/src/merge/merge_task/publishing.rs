@@ -1,4 +1,4 @@
-//! Reports how far the task has come: to combine, to downstream jobs and in the status.
+//! Publishes the task's progress to combine, to downstream jobs and in the job's status.
 
 use streamgauge_replica::shard::derived_times::DerivedTime;
 use streamgauge_stream::merge::Lookahead;
@@ -10,14 +10,14 @@ use crate::status::progress::MergeProgress;
 
 impl Running {
     pub(super) fn answer_requests(&mut self) {
-        // A pause may have to end before the task's own rules can count.
+        // Respond once the task's own rules are active, or if it is paused, which may block them.
         let may_begin = self.has_own_rules() || self.pause.is_some();
         if !self.merger.is_done() || !may_begin {
             return;
         }
-        // A pause may end only with what a new combiner sends, so its request cannot wait for that.
-        // If the log's next batches are applied after all, the new combiner's are refused, and it
-        // starts anew.
+        // While paused, use the searched offset, since only a new combiner's batches may end the
+        // pause. If the waiting batches are applied after all, the new combiner's are refused, and
+        // it restarts.
         let searched_to = self.pause.as_ref().map(|pause| pause.searched_to);
         let position = searched_to.unwrap_or(self.position);
         let (ready, waiting) = std::mem::take(&mut self.waiting)
@@ -48,7 +48,7 @@ impl Running {
         }
     }
 
-    /// Says how far the results are complete: once all that were made are in their log.
+    /// Publishes the time up to which results are complete, once all of them are committed.
     fn publish_time(&self) {
         if !self.merger.is_done() {
             return;
@@ -66,7 +66,7 @@ impl Running {
             let next_final = next_final.or_else(|| self.merger.next_final());
             links.set_awaited(*internal_partition, self.merger.next_due(), next_final);
         }
-        // Downstream jobs would take the rows that are still to come for late ones.
+        // Publish no time yet, or downstream jobs would treat the outstanding rows as late.
         if self.merger.holds_back_rows() || self.task.version.is_staging() {
             return;
         }
@@ -90,7 +90,7 @@ impl Running {
         links.times.report(*internal_partition, times);
     }
 
-    /// Publishes what the rules see of their groups. The more groups there are, the less often.
+    /// Publishes the alert rules' coverage of their groups, less often if there are many groups.
     pub(super) fn publish_coverage(&mut self) {
         const GROUPS_PER_MS: usize = 20;
         if self.task.plan.rules.is_none() || !self.has_own_rules() {
@@ -142,7 +142,7 @@ impl Running {
         status.progress.stage = layout.map_or(0, |it| it.stage_of(self.task.internal_partition));
         self.task.links.status.update(|job| {
             if !self.merger.is_done() {
-                // The merger's times are ahead of its results.
+                // Mid-batch, keep the published times, since the merger's are ahead of its results.
                 let shown = job.merges.get(&self.task.internal_partition);
                 status.progress.wanted_floor_ms = shown.and_then(|it| it.progress.wanted_floor_ms);
                 status.watermark_ms = shown.map_or(i64::MIN, |it| it.watermark_ms);

@@ -11,20 +11,20 @@ use crate::error::JobError;
 use crate::state::internal::{Entry, classify};
 use crate::status::limits::BrokerLimits;
 
-/// While keys may yet expire, combine goes on until the waiting batches take this much, or as much
-/// as the state.
+/// While keys may yet expire, combine keeps sending until the waiting batches reach this size or
+/// the state's, whichever is larger.
 const WAITING_BYTES_MAX: usize = 256 << 20;
 
-/// The next batch is applied once the limit is another one, or a later batch frees state.
+/// A pause at a full state. It ends when the limits change, or a later batch would free state.
 pub(super) struct Pause {
     pub limits: BrokerLimits,
-    /// No batch from the next one up to this offset frees state.
+    /// The waiting batches up to this offset were searched, and none frees state.
     pub searched_to: i64,
-    /// How far these batches lead, by source partition.
+    /// The latest offset range in the searched batches, by source partition.
     offset_ranges: BTreeMap<i32, OffsetRange>,
-    /// The size of these batches.
+    /// The total size of the searched batches.
     bytes: usize,
-    /// Set if the state has a TTL.
+    /// Tracks when keys will expire. Set if the state has a TTL.
     pub expiry: Option<Lookahead>,
     /// See [`crate::status::progress::MergeProgress::examined_to`].
     pub examined_to: Option<i64>,
@@ -42,9 +42,9 @@ impl Running {
         });
     }
 
-    /// Looks in one chunk of the log for a batch that ends a window or expires the keys. The state
-    /// is then too large only for a moment, so everything up to there can be applied. The job's
-    /// status says that the job pauses only if there is no such batch up to the log's end.
+    /// Searches one chunk of the log for a batch that closes a window or expires keys. All batches
+    /// up to that one can then be applied, since the state exceeds its limit only briefly. The
+    /// job's status reports a pause only if there is no such batch up to the log's end.
     pub(super) async fn look_for_relief(&mut self, from: i64, end: i64) -> Result<bool, JobError> {
         let (batches, next_offset) = read_batches(&*self.task.log, from).await?;
         for (header, batch) in &batches {
@@ -87,7 +87,7 @@ impl Running {
         Ok(true)
     }
 
-    /// True while the job may get over its limit without a change.
+    /// True while key expiry may still end the pause without intervention.
     pub(super) fn awaits_expiry(&self) -> bool {
         let pause = self.pause.as_ref();
         pause.is_some_and(|it| it.examined_to == Some(it.searched_to))

@@ -11,7 +11,7 @@ use crate::error::JobError;
 use crate::spec::fitted;
 use crate::state::internal::StartMark;
 
-/// Between two tries to put the task's own rules in force.
+/// Retry interval for appending the task's own alert rules.
 const RULES_PAUSE: Duration = Duration::from_secs(1);
 
 impl MergeTask {
@@ -26,7 +26,7 @@ impl MergeTask {
             ) == self.internal_partition
     }
 
-    /// The plan under which the state of a mark was made.
+    /// The plan for the alert rules in a start mark.
     pub(super) fn plan_of(&self, mark: &StartMark) -> Result<Arc<Plan>, JobError> {
         if mark.has_rules_of(&self.start) {
             return Ok(Arc::clone(&self.plan));
@@ -49,7 +49,7 @@ impl MergeTask {
 }
 
 impl Running {
-    /// Evaluates by the rules of a mark from here on.
+    /// Switches the merger to the alert rules in `mark`.
     pub(super) fn take_rules(&mut self, mark: &StartMark) -> Result<(), JobError> {
         let rules = self.rules.as_ref();
         let is_same = rules.is_some_and(|rules| rules.has_rules_of(mark));
@@ -68,7 +68,7 @@ impl Running {
         Ok(())
     }
 
-    /// True if the merger evaluates by the rules that the task was given.
+    /// True if the merger evaluates the rules that the task was started with.
     pub(super) fn has_own_rules(&self) -> bool {
         let rules = self.rules.as_ref();
         self.task.plan.rules.is_none()
@@ -76,7 +76,7 @@ impl Running {
             || rules.is_some_and(|rules| rules.has_rules_of(&self.task.start))
     }
 
-    /// Writes the task's own rules to the log if others are in force at its end.
+    /// Appends the task's own rules to the log if different ones are active at its end.
     pub(super) fn change_rules(&mut self) -> Result<(), JobError> {
         let is_at_end = self.position >= self.task.log.appended_end() && self.merger.is_done();
         if self.has_own_rules() || !is_at_end || self.changing_rules.is_some() {
@@ -89,7 +89,7 @@ impl Running {
         };
         let batch = mark.to_rules_batch(now_ms)?;
         let log = Arc::clone(&self.task.log);
-        // For a moment, another broker may run the job with other rules, and write these again.
+        // Delay retries, since another broker may briefly run the job and append its own rules.
         let pause = std::mem::replace(&mut self.rules_pause, RULES_PAUSE);
         self.changing_rules = Some(Box::pin(async move {
             tokio::time::sleep(pause).await;

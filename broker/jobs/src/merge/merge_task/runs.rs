@@ -17,53 +17,55 @@ use crate::state::run_writer::{Content, RunWriter, Written};
 use crate::state::scan::skip;
 use crate::status::limits::{no_replica, no_room};
 
-/// Runs that are so much larger than the state in memory have large dead cells, which the merger's
-/// count of entries does not show. A key and its two timers take up to three times its memory.
+/// Runs that exceed the state's in-memory size by this factor contain large dead cells, which the
+/// merger's entry count does not show. On disk, a key and its two timers take up to three times
+/// their size in memory.
 const DISK_PER_MEMORY_MAX: u64 = 6;
 
-/// Flushes go on during a large compaction, and their runs are compacted beside it.
+/// The limit on concurrent compactions. Runs flushed during a large one are compacted in parallel.
 const COMPACTIONS_MAX: usize = 3;
 
-/// Each run makes a read of a cold key slower. With so many, applying waits for compactions.
+/// At this many runs, applying waits for compactions, since each run slows reads of cold keys.
 const RUNS_MAX: usize = 48;
 
-/// The most that flushed runs take in memory until they are committed, unless the cache is small.
+/// The memory limit for flushed runs that are not yet committed. It is lower if the cache is small.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
-/// The chunks of a smaller state are read like other batches, which takes fewer system calls.
+/// Run chunks are skipped only from this state size. Below it, reading takes fewer system calls.
 const SKIPPED_FROM_BYTES: usize = if cfg!(test) { 1 } else { 1 << 20 };
 
-/// How often a task that lacks a replica looks for one.
+/// How often a task without a local replica checks whether there is one.
 const REPLICA_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The runs of a merge task.
+/// The on-disk state (sorted runs) of a merge task.
 pub(super) struct Runs {
     pub reader: Arc<RunReader>,
     pub writer: RunWriter,
     /// The size of all runs that this task has flushed.
     pub flushed_bytes: usize,
-    /// True once the merger was offered runs. One that has only windows does without.
+    /// True once `Merger::use_runs` was called. A merger that has only windows ignores it.
     is_offered: bool,
-    /// The first chunks of a flushed run.
+    /// The chunks collected so far of the run that is being flushed.
     chunks: Vec<RunChunk>,
     /// The merger's runs, as of the last flush or compaction.
     live: Vec<RunId>,
     /// True if a compaction may have become due.
     has_changed: bool,
-    /// The log's end at the start of each running compaction, by its output.
+    /// The log's end offset at the start of each running compaction, keyed by its output run.
     compacting: BTreeMap<RunId, i64>,
-    /// The compaction of all runs, while there is one.
+    /// The output run of the full compaction, while one is in progress.
     rewrite: Option<RunId>,
-    /// False from the start of a compaction of all runs until the next flush.
+    /// Whether a full compaction could free space. False from the start of one until the next
+    /// flush.
     has_garbage: bool,
     /// The size of the compaction for which the disk had no room.
     lacks_bytes: Option<u64>,
-    /// Why nothing is applied, if that needs an operator.
+    /// The reason why applying is blocked, if an operator must resolve it.
     obstacle: Option<String>,
 }
 
 impl Runs {
-    /// `count` is the number of restored runs.
+    /// Creates the run state of a task that has restored `count` runs.
     pub fn new(task: &MergeTask, reader: Arc<RunReader>, count: usize) -> Runs {
         let (log, clock) = (Arc::clone(&task.log), Arc::clone(&task.clock));
         Runs {
@@ -73,7 +75,7 @@ impl Runs {
             is_offered: false,
             chunks: Vec::new(),
             live: Vec::new(),
-            // Compactions begin after the first flush or checkpoint, so the replay goes first.
+            // Let the replay go first: compactions begin after the first flush or checkpoint.
             has_changed: false,
             compacting: BTreeMap::new(),
             rewrite: None,
@@ -87,24 +89,25 @@ impl Runs {
         &self.live
     }
 
-    /// The running compactions have appended nothing before this offset.
+    /// The lowest offset at which a running compaction may have appended.
     pub fn compacting_from(&self) -> i64 {
         self.compacting.values().copied().min().unwrap_or(i64::MAX)
     }
 
-    /// True if the task waits for something that it is not notified of.
+    /// True if the task is blocked by a missing replica or disk space, for which it must poll.
     pub fn is_obstructed(&self) -> bool {
         self.obstacle.is_some()
     }
 }
 
-/// Run ids come from this, so two brokers never share one.
+/// A random seed for run ids, so that two brokers never use the same id.
 pub(super) fn random_seed() -> u128 {
     Uuid::new_v4().as_u128()
 }
 
 impl MergeTask {
-    /// Stands in for the task while this broker has no replica of the internal partition.
+    /// Waits until this broker has a replica of the internal partition, and then fails with `Retry`
+    /// to restart the task.
     pub(super) async fn wait_for_replica(mut self) -> Result<(), JobError> {
         let reason = no_replica(self.internal_partition, self.broker_id);
         self.links.pauses.set(self.internal_partition, Some(reason));
@@ -123,7 +126,7 @@ impl MergeTask {
 }
 
 impl Running {
-    /// Does what is due between two portions of work. Returns true if more is due at once.
+    /// Starts due flushes, compactions and cleaning. Returns true if more work is due at once.
     pub(super) fn maintain_runs(&mut self) -> Result<bool, JobError> {
         if !self.merger.uses_runs() && !self.switch_to_runs() {
             return Ok(false);
@@ -142,7 +145,7 @@ impl Running {
         Ok(has_flushed)
     }
 
-    /// Runs work of the merger where it may wait for the disk, if there are runs.
+    /// Runs `work` on the merger, in a blocking section if it may read runs from disk.
     pub(super) fn may_read_runs<T>(&mut self, work: impl FnOnce(&mut Merger) -> T) -> T {
         match self.runs.live.is_empty() {
             true => work(&mut self.merger),
@@ -150,8 +153,8 @@ impl Running {
         }
     }
 
-    /// Moves the position past chunks of runs, without reading them. Returns false if the next
-    /// batch is none, or is not worth the look.
+    /// Advances the position past run chunks without reading them. Returns false if the next batch
+    /// is not a chunk, or the state is too small for skipping to pay.
     pub(super) fn skip_runs(&mut self, end: i64) -> bool {
         let is_large = self.disk.bytes >= SKIPPED_FROM_BYTES;
         let Some(replica) = self.runs.reader.replica().filter(|_| is_large) else {
@@ -173,7 +176,7 @@ impl Running {
         self.runs.is_offered = true;
         let source = Arc::clone(&self.runs.reader);
         blocking::in_place(|| self.merger.use_runs(source, random_seed()));
-        // Until the next checkpoint, a restart restores all of the old ones.
+        // Checkpoint soon: until then, a restart would restore all state from the old checkpoints.
         if self.merger.state_bytes().changed > 0 {
             self.checkpoints.hasten();
         }
@@ -182,7 +185,7 @@ impl Running {
 
     pub(super) fn flush_if_due(&mut self) -> Result<bool, JobError> {
         self.write_flushed()?;
-        // The tombstones of expired keys must be in runs before a compaction can drop them.
+        // Also flush at the disk limit: a compaction can only drop tombstones that are in runs.
         let is_due = self.merger.wants_flush() || self.waits_for_disk();
         Ok(is_due && !self.awaits_commits() && self.flush()?)
     }
@@ -192,7 +195,7 @@ impl Running {
         if !self.merger.uses_runs() {
             return Ok(false);
         }
-        // Time slices count some expired cells, which could stop a job at a declared limit.
+        // Use time slices only without a declared limit, since they count some expired cells.
         let limit = self.task.limits.state_bytes.or(self.task.limits.groups);
         if limit.is_none() {
             self.merger.allow_time_slices();
@@ -231,7 +234,7 @@ impl Running {
         error.map_or(Ok(()), |error| Err(JobError::Retry(error.to_string())))
     }
 
-    /// Takes a run or copies that have been written.
+    /// Registers a flushed run, a compacted run or copied chunks once they are written.
     pub(super) fn take_run(&mut self, written: Written) -> Result<(), JobError> {
         self.checkpoints.note_run(written.bytes);
         match written.content {
@@ -254,14 +257,14 @@ impl Running {
         blocking::in_place(|| self.merger.finish_compaction(compaction));
         self.runs.compacting.remove(&id);
         self.runs.rewrite.take_if(|rewrite| *rewrite == id);
-        // A task that waits cannot cut off a compaction that a restart would make it repeat.
+        // Checkpoint the compaction so that a restart does not repeat it; at once if paused.
         match self.pause {
             Some(_) => self.checkpoints.hasten(),
             None => self.checkpoints.want(),
         }
     }
 
-    /// Frees what only earlier checkpoints have needed.
+    /// Releases the runs that only earlier checkpoints needed.
     pub(super) fn forget_dead_runs(&mut self) {
         if self.merger.uses_runs() && !self.checkpoints.is_writing() {
             self.runs.reader.retain(&self.runs.live);
@@ -294,14 +297,14 @@ impl Running {
         self.runs.has_garbage |= self.runs.rewrite.is_none() && self.merger.has_ended_cells();
         let live_max = (bytes.logical as u64).saturating_mul(DISK_PER_MEMORY_MAX);
         let is_mostly_dead = bytes.disk.saturating_sub(live_max) > self.checkpoints.slack_bytes();
-        // Without its dead entries, a state may be within the limit on disk.
+        // At the disk limit, a full compaction may free enough by dropping dead entries.
         let is_wanted = (is_mostly_dead || self.waits_for_disk()) && self.runs.has_garbage;
         if is_wanted && self.runs.rewrite.is_none() && !self.runs.writer.is_flushing() {
             if self.runs.writer.compactions() == 0 {
                 self.runs.rewrite = self.begin_compaction(CompactionScope::All);
                 self.runs.has_garbage = self.runs.rewrite.is_none();
             } else if self.runs.live.len() < RUNS_MAX / 2 {
-                // It can begin only after the others, so no more begin until runs pile up.
+                // A full compaction needs the others to end, so start no more until runs pile up.
                 return;
             }
         }
@@ -316,7 +319,7 @@ impl Running {
 
     fn begin_compaction(&mut self, scope: CompactionScope) -> Option<RunId> {
         let compaction = self.merger.begin_compaction(scope)?;
-        // One that fails at the disk's floor would leave less room for the next attempt.
+        // Check for space first: a compaction that fills the disk leaves less for the next attempt.
         let bytes = compaction.inputs().iter().map(|run| run.bytes).sum();
         if bytes > self.task.cluster.disk_room_bytes() {
             self.runs.lacks_bytes = Some(bytes);
@@ -345,7 +348,7 @@ impl Running {
         if obstacle != runs.obstacle {
             task.links.pauses.set(partition, obstacle.clone());
             self.runs.obstacle = obstacle;
-            // A limit shows its own reason again.
+            // End any pause, so that a reached limit reports its own reason again.
             self.pause = None;
         }
     }

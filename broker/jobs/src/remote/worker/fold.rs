@@ -24,7 +24,7 @@ use crate::source::losses::Exposure;
 use crate::source::schemas;
 use crate::source::shared_reads::{self, JobColumns};
 
-/// A pre-aggregate of a backlog ends after this many bytes of the logs, or at the time limit.
+/// Pre-aggregation of a backlog stops after this many log bytes, or after `WORK_TIME_MAX`.
 const BYTES_MAX: usize = 32 << 20;
 const WORK_TIME_MAX: Duration = Duration::from_millis(200);
 
@@ -37,7 +37,7 @@ pub struct FoldRequest {
     #[serde(default)]
     pub internal: Option<TopicInfo>,
     pub start: PreAggregateStart,
-    /// The clock of the job leader.
+    /// The job leader's current time.
     pub now_ms: i64,
     pub hold: Hold,
 }
@@ -46,7 +46,7 @@ pub struct FoldRequest {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Hold {
     pub time: Duration,
-    /// The wait ends when all partitions have this watermark, because a window may end there.
+    /// The wait ends once all partitions reach this watermark, at which a window may close.
     pub to_watermark: Option<i64>,
 }
 
@@ -109,7 +109,7 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
         if let Some(exposure) = exposures.get(input) {
             let lost = exposure.lost(&*host.cluster, partition, &read.0, offset);
             if !lost.await.is_empty() {
-                // Only the job leader can tell whether the job needed the removed records.
+                // Fail, since only the job leader can decide whether the job needed these records.
                 return Err("records were removed from the partition".to_owned());
             }
         }
@@ -134,7 +134,7 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
     Ok(answer)
 }
 
-/// Folds a chunk and returns its size, or `None` if the pre-aggregate is full.
+/// Pre-aggregates a chunk. Returns its size, or `None` if the pre-aggregate is full.
 async fn fold(
     host: &Host,
     plan: &Plan,

@@ -36,7 +36,7 @@ pub enum MergeRequest {
         is_held: bool,
         /// See [`MergeLinks::held_below`].
         held_below: i32,
-        /// Whether the answer may be [`JobError::Storage`]. Release 0.1.6 cannot read that.
+        /// Whether the sender can decode [`JobError::Storage`]. Release 0.1.6 cannot.
         #[serde(default)]
         reads_outages: bool,
     },
@@ -55,7 +55,7 @@ pub enum MergeAnswer {
     },
     #[serde(rename = "News")]
     Update(Box<MergeUpdate>),
-    /// `None` if the task has not reached the end of its log yet.
+    /// The task's state, or `None` if it has not reached the end of its log yet.
     State(Option<MergeState>),
     Ended(Result<(), JobError>),
 }

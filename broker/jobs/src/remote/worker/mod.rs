@@ -70,7 +70,8 @@ fn json(value: &impl Serialize) -> Vec<u8> {
 struct Host {
     cluster: Arc<dyn JobCluster>,
     config: JobsConfig,
-    /// Identifies this broker's plans in the catalogue, since they cache its registry's schemas.
+    /// Keys this broker's own plans in the catalogue. Plans are not shared between brokers, since
+    /// they cache schemas from a broker's registry.
     identity: Arc<()>,
     merges: HostedMerges,
     tables: HostedTables,

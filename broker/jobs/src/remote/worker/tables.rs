@@ -14,7 +14,7 @@ use super::Host;
 use super::fold::FoldRequest;
 use crate::source::tables::{self, TableMemory};
 
-/// Tables are dropped after this long without a request. Unusable ones are kept no longer.
+/// Cached tables are dropped after this long without a successful request.
 pub(super) const KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// The tables by a job's internal topic and declaration, each with the time of its last use.
@@ -53,7 +53,7 @@ pub(super) async fn provide(
     };
     let shared = Arc::clone(&host.tables.lock().entry(job.clone()).or_insert_with(new).0);
     let mut held = shared.lock_owned().await;
-    // The loader reads the schemas of its own plan, which need not be that of this request.
+    // Use the loader's own plan for schemas, since it may differ from this request's.
     let (plan, loader, memory) = &mut *held;
     plan.schemas.forget_unknown();
     loader.seek(extents, watermark);
@@ -62,7 +62,7 @@ pub(super) async fn provide(
     loading.await.map_err(|error| error.to_string())?;
     loader.verify();
     memory.count(loader.tables());
-    // The job leader then reads the records itself, which is cheaper than sending them as events.
+    // On a fallback, fail: the job leader reading the records is cheaper than sending it events.
     if let Some((_, reason)) = loader.tables().fallbacks().first() {
         return Err(reason.to_string());
     }

@@ -24,22 +24,22 @@ use streamgauge_transport::tls::http::{Client, Proxy};
 use super::SchemaRegistry;
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
-/// The error codes for an unknown subject and for an unknown id. A bare 404 may come from a proxy
-/// or a wrong URL.
+/// The registry's error codes for an unknown subject and an unknown id. A 404 without one of them
+/// may come from a proxy or a wrong URL.
 const NOT_FOUND: [i64; 2] = [40401, 40403];
-/// What is percent-encoded in a query.
+/// The characters that are percent-encoded in a query string.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
-/// Bounds an answer, and a schema together with its references.
+/// The maximum size of a response body, and of a schema together with its references.
 const SCHEMA_BYTES_MAX: usize = 16 << 20;
 const REFERENCES_MAX: usize = 1000;
-/// How much of the registry's message becomes part of a reason.
+/// The maximum number of characters quoted from the registry's error message.
 const MESSAGE_LETTERS_MAX: usize = 300;
 
 pub struct ExternalRegistry {
     config: RegistryConfig,
     client: Client,
-    /// The position of the URL that answered last.
+    /// The index of the URL that last responded, which is tried first.
     preferred: AtomicUsize,
 }
 
@@ -49,13 +49,13 @@ struct Stored {
     schema: String,
     /// Begins with `:.CONTEXT:` outside the default context. Older registries leave it out.
     subject: Option<String>,
-    /// Missing for Avro.
+    /// The registry omits this for Avro.
     schema_type: Option<String>,
     references: Option<Vec<Link>>,
 }
 
 impl Stored {
-    /// Takes the references. One that names no context is in the context of this schema.
+    /// Removes and returns the references, qualifying those without a context with this schema's.
     fn take_links(&mut self) -> Vec<Link> {
         let mut links = self.references.take().unwrap_or_default();
         let qualified = self.subject.as_deref().and_then(|it| it.strip_prefix(":."));
@@ -151,7 +151,7 @@ impl SchemaRegistry for ExternalRegistry {
 }
 
 impl ExternalRegistry {
-    /// Fails if a store cannot be read, or the proxy is not a URL.
+    /// Fails if a TLS store cannot be read, or the proxy URL is invalid.
     pub fn new(config: &RegistryConfig) -> Result<ExternalRegistry, String> {
         let trust = match config.stores.files().is_empty() {
             true => Trust::System,
@@ -165,7 +165,8 @@ impl ExternalRegistry {
         })
     }
 
-    /// Also returns [`is_of_other_records`].
+    /// Finds the subject whose versions are the reader schemas for schema `id`. Also returns
+    /// [`is_of_other_records`].
     async fn subject_of_readers(
         &self,
         id: i32,
@@ -199,7 +200,7 @@ impl ExternalRegistry {
         }))
     }
 
-    /// Fetches the schemas that the links lead to, and puts each after those that it needs.
+    /// Fetches the referenced schemas recursively, and orders each after its dependencies.
     async fn resolve(&self, links: Vec<Link>) -> Result<Vec<Reference>, String> {
         enum Task {
             Fetch(Link),
@@ -236,7 +237,8 @@ impl ExternalRegistry {
         Ok(resolved)
     }
 
-    /// Tries each server once. Returns `None` if the registry says that it has no such schema.
+    /// Sends a request to each registry URL in turn until one succeeds. Returns `None` if the
+    /// registry has no such schema or subject.
     async fn ask<T: DeserializeOwned>(
         &self,
         path: &str,

@@ -1,4 +1,4 @@
-//! Finds the schemas of a mirror with a prefix, which are registered under its source's name.
+//! Finds the schemas of a prefixed mirror, which are registered under the source topic's name.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use streamgauge_formats::schema::SchemaText;
 
 use super::SchemaRegistry;
 
-/// A registry in which the subjects of a mirror's source topic come before the mirror's own.
+/// Wraps a registry so that lookups try the subjects of a mirror's source topic before its own.
 pub fn with_mirror_subjects(
     registry: impl SchemaRegistry,
     node: Arc<Node>,

@@ -1,8 +1,8 @@
-//! The schema registry as jobs use it: they fetch the schemas of their sources, and register that
-//! of their results.
+//! The schema registry as jobs use it: to fetch their sources' schemas and register their result
+//! schema.
 //!
-//! Only the registry's own word that it has no such schema makes a record bad. After any other
-//! failure the job waits at that record, says why, and asks again.
+//! A record counts as bad only if the registry confirms that its schema does not exist. After any
+//! other failure, the job waits at that record, reports the reason, and retries.
 
 mod external;
 mod mirrors;
@@ -22,15 +22,15 @@ use crate::status::{JobState, StatusCell};
 pub use external::ExternalRegistry;
 pub use mirrors::with_mirror_subjects;
 
-/// The pause before a registry that has failed is asked again.
+/// Retry interval after a failed registry request.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Each call ends within a bounded time. An error is a reason for people.
+/// A schema registry client. Each call ends within a bounded time. Errors are messages for users.
 pub trait SchemaRegistry: Send + Sync + 'static {
-    /// `None` if it is certain that no schema has this id.
+    /// Fetches the schema with this id; `None` only if it is certain that there is no such schema.
     fn schema(&self, id: i32) -> BoxFuture<'_, Result<Option<SchemaText>, String>>;
 
-    /// Like [`SchemaRegistry::schema`], in the context that has the id under this subject.
+    /// Like [`SchemaRegistry::schema`], but searches the context in which `subject` has this id.
     fn schema_in_subject<'a>(
         &'a self,
         id: i32,
@@ -39,7 +39,8 @@ pub trait SchemaRegistry: Send + Sync + 'static {
         self.schema(id)
     }
 
-    /// The [versions](SchemaText::versions) of the schema's subject among these.
+    /// Fetches the [versions](SchemaText::versions) of the subject of schema `id`, preferring one
+    /// of `subjects`.
     fn versions<'a>(
         &'a self,
         id: i32,
@@ -80,7 +81,7 @@ impl SchemaRegistry for Registry {
     }
 }
 
-/// Looks the id up without retries, and puts the answer into `schemas`.
+/// Fetches schema `id` without retries, and stores the outcome in `schemas`.
 pub async fn fetch(
     registry: &dyn SchemaRegistry,
     id: i32,
@@ -102,8 +103,8 @@ pub async fn fetch(
     Ok(())
 }
 
-/// The schema with this id under the first subject that has it, or else in the default context.
-/// It has the versions of its subject.
+/// Fetches schema `id` from the first of `subjects` that has it, or else from the default context.
+/// The result includes the versions of its subject.
 pub async fn find(
     registry: &dyn SchemaRegistry,
     id: i32,
@@ -129,18 +130,18 @@ async fn find_writer(
             return Ok(Some(text));
         }
     }
-    // Subjects may also be named after records.
+    // Fall back to a lookup by id alone, since subjects may also be named after record types.
     registry.schema(id).await
 }
 
-/// The registered schema of results in Avro.
+/// The registered Avro schema of a job's results.
 #[derive(Clone)]
 pub(crate) struct ResultSchema {
     pub id: i32,
     pub avro: Arc<AvroResults>,
 }
 
-/// Registers the schema of a job's results, however long that takes. `None` if they are JSON.
+/// Registers the schema of a job's results, retrying until it succeeds. `None` for JSON results.
 pub(crate) async fn register_results(
     registry: &dyn SchemaRegistry,
     plan: &Plan,

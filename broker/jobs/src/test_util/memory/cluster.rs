@@ -74,7 +74,7 @@ struct MemoryTopic {
     gaps: Arc<JobGaps>,
     /// `delete.retention.ms`, if the topic is compacted.
     tombstone_retention_ms: Option<i64>,
-    /// This many of the partitions are missing in the metadata until a job catches up with it.
+    /// How many partitions the metadata omits until a job calls `catch_up`.
     unknown_partitions: usize,
 }
 
@@ -156,7 +156,7 @@ impl MemoryCluster {
         self.create_with(name, partitions, Some(job.into()));
     }
 
-    /// From now on, records get the time of their append, or none if there is no clock.
+    /// Sets the clock that gives later records their append time; `None` disables append times.
     pub fn set_append_clock(&self, name: &str, clock: Option<Clock>) {
         for log in self.partitions(name) {
             log.set_append_clock(clock.clone());
@@ -183,7 +183,7 @@ impl MemoryCluster {
         self.changed();
     }
 
-    /// Has the newest version of a job take the revisions of its source.
+    /// Makes a job's newest version treat revised results of its source as upserts.
     #[cfg(test)]
     pub(crate) fn take_upserts(
         &self,
@@ -227,7 +227,7 @@ impl MemoryCluster {
         new.stage_windows(&plan, keys(&old) != keys(&plan), true);
     }
 
-    /// Adds a version, unless there are too many.
+    /// Adds a version of the job. Returns false if there are too many versions.
     pub fn add_version(
         &self,
         name: &str,
@@ -242,7 +242,8 @@ impl MemoryCluster {
             topic.versions().unwrap(),
             topic.logs.len() + more_partitions,
         );
-        // The ids ascend with the versions. A controller would drop a first one without any.
+        // Producer ids ascend with the versions. Give the first version one too, since a controller
+        // would drop it otherwise.
         let next_id = || self.next_id.fetch_add(100, Ordering::SeqCst);
         topic.producer_id.get_or_insert_with(next_id);
         let producer_id = next_id();
@@ -275,14 +276,14 @@ impl MemoryCluster {
         self.changed();
     }
 
-    /// While held, the controller does not act on requests to move a job to the current planner.
+    /// While `are_held`, the controller ignores requests to migrate a job to the current planner.
     #[cfg(test)]
     pub(crate) fn hold_migrations(&self, are_held: bool) {
         self.holds_migrations.store(are_held, Ordering::SeqCst);
         self.changed();
     }
 
-    /// Sets the size of the caches of state on disk, if it is given.
+    /// Sets the size of the caches for on-disk state; does nothing for `None`.
     #[cfg(test)]
     pub(crate) fn limit_caches(&self, cache_bytes: Option<usize>) {
         if let Some(bytes) = cache_bytes {
@@ -290,8 +291,8 @@ impl MemoryCluster {
         }
     }
 
-    /// While hidden, no log offers the parts that runs need. Jobs then keep all state in their
-    /// checkpoints, as early releases did.
+    /// While `are_hidden`, logs offer no `LogParts`, which runs need. Jobs then keep all state in
+    /// their checkpoints, as early releases did.
     #[cfg(test)]
     pub(crate) fn hide_parts(&self, are_hidden: bool) {
         self.hides_parts.store(are_hidden, Ordering::SeqCst);
@@ -317,8 +318,8 @@ impl MemoryCluster {
         self.changed();
     }
 
-    /// Grows a topic for its producers. The metadata lags, and the supervisor is too busy to notice
-    /// before the next change.
+    /// Adds partitions that only producers can see. This simulates lagging metadata: the supervisor
+    /// is not notified until the next change.
     pub fn grow_unnoticed(&self, name: &str, partitions: usize) {
         let mut topics = self.lock();
         let topic = topics.get_mut(name).unwrap();
@@ -364,7 +365,7 @@ impl MemoryCluster {
         self.lock().keys().cloned().collect()
     }
 
-    /// Crashes the broker. `kept` says how many of each log's unanswered appends survive.
+    /// Crashes the broker. `kept` returns, for each log, how many of its pending appends survive.
     pub fn crash(&self, mut kept: impl FnMut() -> usize) {
         for topic in self.lock().values() {
             for log in &topic.logs {
@@ -379,7 +380,7 @@ impl JobCluster for MemoryCluster {
         self.version.subscribe()
     }
 
-    /// Tests choose the bindings and the layout of their jobs.
+    /// Disables replanning, so that tests can choose the bindings and the layout of their jobs.
     fn replans_jobs(&self) -> bool {
         false
     }

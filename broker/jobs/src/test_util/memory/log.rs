@@ -35,7 +35,7 @@ pub struct MemoryLog {
 #[derive(Default)]
 struct Inner {
     committed: Vec<(BatchHeader, Bytes)>,
-    /// The position after each committed batch.
+    /// The byte position of the end of each committed batch.
     ends: Vec<u64>,
     pending: VecDeque<(Bytes, oneshot::Sender<Result<i64, LogError>>)>,
     start_offset: i64,
@@ -50,23 +50,23 @@ struct Inner {
     is_leaderless: bool,
     is_slow: bool,
     is_stalled: bool,
-    /// The offsets that are in a remote store which fails.
+    /// The offsets whose reads fail, as if they were in an unavailable remote store.
     unreachable: Range<i64>,
-    /// Batches whose parts come back changed, until a checked read has the replica replaced.
+    /// The offsets of batches for which partial reads return corrupt bytes, until a checksummed
+    /// read gets the replica replaced.
     damaged: BTreeSet<i64>,
-    /// The lowest offset from which whole batches were read, and their bytes.
+    /// The lowest offset and the total bytes of all reads of whole batches.
     #[cfg(test)]
     reads: Option<(i64, usize)>,
     /// The error with which all appends fail.
     refusal: Option<String>,
     /// The next append is lost, and fails only after this time.
     loss: Option<Duration>,
-    /// Gives the records their append times, if the topic has any, and the least that the next one
-    /// may have.
+    /// For a topic with append times: its clock, and the minimum timestamp for the next batch.
     append_clock: Option<(Clock, i64)>,
 }
 
-/// Notifies a test after a given number of appends, and refuses an append when told to.
+/// Fault injection: notifies a test after a given number of appends, or fails a chosen append.
 #[derive(Default)]
 pub struct CrashPoint {
     appends_left: AtomicI64,
@@ -79,12 +79,12 @@ impl CrashPoint {
         self.appends_left.store(appends, Ordering::SeqCst);
     }
 
-    /// Refuses one append: the one with this number, counted from now. 0 refuses none.
+    /// Fails the append with this number, counting from 1 at the next one. 0 fails none.
     pub fn arm_failure(&self, appends: i64) {
         self.failure_in.store(appends, Ordering::SeqCst);
     }
 
-    /// True if this append is to be refused.
+    /// Counts an append. Returns true if it must fail.
     fn count(&self) -> bool {
         if self.appends_left.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.reached.notify_one();
@@ -149,13 +149,14 @@ impl MemoryLog {
         self.lock().committed.pop();
     }
 
-    /// Refuses all appends as a low disk does, or with `None` takes them again.
+    /// Fails all appends with this error, as a full disk does. `None` accepts them again.
     #[cfg(test)]
     pub(crate) fn set_refusal(&self, refusal: Option<&str>) {
         self.lock().refusal = refusal.map(str::to_owned);
     }
 
-    /// Loses the next append on its way. Later ones commit before its request times out.
+    /// Drops the next append, which fails only after `timeout`. Later appends commit in the
+    /// meantime.
     #[cfg(test)]
     pub(crate) fn lose_next_append(&self, timeout: Duration) {
         self.lock().loss = Some(timeout);
@@ -166,20 +167,20 @@ impl MemoryLog {
         self.lock().damaged.insert(offset);
     }
 
-    /// The lowest offset from which whole batches were read, and their bytes.
+    /// The lowest offset and the total bytes of all reads of whole batches.
     #[cfg(test)]
     pub(crate) fn reads(&self) -> (i64, usize) {
         self.lock().reads.unwrap_or((i64::MAX, 0))
     }
 
-    /// Crashes the log. Only the first `kept` of the unanswered appends survive.
+    /// Simulates a crash, which only the first `kept` pending appends survive.
     pub fn crash(&self, kept: usize) {
         self.settle(kept);
         self.lock().waiters.clear();
     }
 
-    /// Changes the leader. The new one has only the first `kept` of the unanswered appends, and
-    /// nobody is told which.
+    /// Simulates a leader change. Only the first `kept` pending appends survive, and their callers
+    /// are not told which.
     pub fn change_leader(&self, kept: usize) {
         self.settle(kept);
         self.lock().notify();
@@ -224,7 +225,7 @@ impl MemoryLog {
         self.lock().is_stalled = is_stalled;
     }
 
-    /// Fails the reads of these offsets, and searches that end there, as a remote store does.
+    /// Fails reads of these offsets, and searches that end there, like an unavailable remote store.
     #[cfg(test)]
     pub(crate) fn set_unreachable(&self, offsets: Range<i64>) {
         self.lock().unreachable = offsets;

@@ -1,19 +1,18 @@
-//! A replica that is removed and added again forgets everything that it had acknowledged. What its
-//! former self hears and says must not count for the new one.
+//! Fences stale replicas by assignment epoch. A replica that is removed and added again loses all
+//! that it acknowledged, so messages to and from the old replica must not count for the new one.
 //!
-//! Brokers hear of assignments one after the other, and some later than others. When a partition
-//! leaves a broker and comes back, its leader may know of both assignments before the broker has
-//! heard of the first. The old replica is still there then. It holds everything that the new one is
-//! to have, acknowledges it, and is removed afterwards. The group then counts on entries that
-//! nobody holds.
+//! Brokers learn of assignments in order, but at different times. When a partition moves off a
+//! broker and back, its leader may know both assignments before that broker knows the first. The
+//! old replica then still exists. It acknowledges entries in place of the new one, and is deleted
+//! afterwards. The group would then rely on entries that are gone.
 //!
-//! So leaders say which assignment their group has reached last. A replica does not listen unless
-//! it has heard that it is part of that assignment, or of the group on its way to a later one.
-//! Followers say up to which assignment they are known to last, and a leader ignores the answers of
-//! a follower that is not known to last to the assignment that the group has reached.
+//! So a leader sends the epoch of the last assignment that its group has reached. A replica ignores
+//! the leader unless it knows that it survives that assignment, as part of it or of the move to a
+//! later one. A follower sends the last epoch that it is known to survive, and the leader ignores
+//! its responses if that is below the epoch that the group has reached.
 //!
-//! Both numbers travel in `deprecated_priority`, a field that Raft uses in vote requests only, and
-//! that `priority` has replaced there.
+//! Both epochs are sent in `deprecated_priority`, a field that Raft uses only in vote requests,
+//! where `priority` has replaced it.
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -35,7 +34,8 @@ impl RaftGroup {
         }
     }
 
-    /// Adds the epoch to outgoing messages that [`Self::is_of_another_replica`] checks there.
+    /// Adds to outgoing messages the epoch that the receiver checks in
+    /// [`Self::is_of_another_replica`].
     pub(super) fn stamp_messages(&self, messages: &mut [Message]) {
         let Some(lasts_through) = self.lasts_through else {
             return;
@@ -53,11 +53,11 @@ impl RaftGroup {
         }
     }
 
-    /// Whether the message may be meant for a successor of this replica, or may come from a replica
-    /// that has been removed. Also takes off the epoch that [`Self::stamp_messages`] has added.
+    /// Whether the message may be meant for a successor of this replica, or may come from a removed
+    /// replica. Also clears the epoch that [`Self::stamp_messages`] added.
     pub(super) fn is_of_another_replica(&self, message: &mut Message) -> bool {
         if is_witness(message.from) {
-            // No assignment makes a witness forget anything.
+            // A witness keeps its state across assignments, so it needs no fencing.
             return false;
         }
         let Some(lasts_through) = self.lasts_through else {
@@ -75,9 +75,9 @@ impl RaftGroup {
     }
 }
 
-/// The last assignment that this replica is known to survive, as far as it has heard. An assignment
-/// that leaves it out removes it only once the group has reached that assignment; until then the
-/// group needs it.
+/// The epoch of the last assignment that this replica is known to survive. An assignment that omits
+/// the replica removes it only once the group has reached that assignment; until then the group
+/// needs it.
 fn lasts_through(own_id: u64, target: &Target) -> u64 {
     let stays =
         target.epoch == 0 || target.voters.contains(&own_id) || target.learners.contains(&own_id);

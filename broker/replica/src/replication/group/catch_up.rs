@@ -1,4 +1,5 @@
-//! A leader's part in the reads for members that lag; see [`super::super::backlog`].
+//! The leader's side of the background log reads for lagging members; see
+//! [`super::super::backlog`].
 
 use std::ops::RangeInclusive;
 
@@ -10,7 +11,7 @@ use super::super::is_witness;
 use super::super::log_storage::log_entries_to_raft;
 use super::RaftGroup;
 
-/// A member for which Raft waits for entries.
+/// A member whose next entries must be read before Raft can send them.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
     pub member: u64,
@@ -34,8 +35,8 @@ impl Fetched {
 }
 
 impl RaftGroup {
-    /// The members for which Raft has asked in vain since the last call. Nothing is read for a
-    /// silent member: Raft asks again when it answers a heartbeat.
+    /// Returns the members whose entries Raft has requested but not received since the last call.
+    /// Silent members are omitted: Raft retries when they respond to a heartbeat.
     pub fn take_wanted(&mut self) -> Vec<Wanted> {
         let lows = std::mem::take(&mut self.raw.mut_store().backlog.get_mut().wanted);
         if lows.is_empty() {
@@ -51,14 +52,15 @@ impl RaftGroup {
             .collect()
     }
 
-    /// The next entry to send to a member that answers, if this replica leads.
+    /// The index of the next entry to send to `member`. `None` if this replica is not the leader,
+    /// or the member is silent or a witness.
     fn next_for(&self, member: u64) -> Option<u64> {
         let progress = self.raw.raft.prs().get(member)?;
         (self.is_leader() && !is_witness(member) && self.followers.is_heard(member, self.ticks))
             .then_some(progress.next_idx)
     }
 
-    /// The read of the member's next message, for any thread.
+    /// Returns a closure that reads the entries of the member's next message, on any thread.
     pub fn read_for(
         &self,
         member: u64,
@@ -84,7 +86,7 @@ impl RaftGroup {
         })
     }
 
-    /// Sends what was read, as far as throttles allow, and lets Raft ask for what follows.
+    /// Sends the fetched entries as throttles allow, and makes Raft request the following ones.
     pub fn send_fetched(&mut self, member: u64, fetched: Fetched, now_ms: i64) {
         let Fetched {
             excerpt,
@@ -120,7 +122,7 @@ impl RaftGroup {
             && progress.is_some_and(|progress| progress.matched < *indexes.end())
     }
 
-    /// Also drops finished reads that no member needs any more.
+    /// Advances the backlog's clock, and drops finished reads that no member needs any more.
     pub(super) fn age_backlog(&self) {
         let mut backlog = self.raw.store().backlog.borrow_mut();
         backlog.age(self.log());

@@ -1,15 +1,15 @@
-//! Up to where all replicas have compacted their logs.
+//! Tracks the offset up to which all replicas have compacted their logs.
 //!
-//! A deletion has to stay until no replica has the records that it deletes, and a transaction's
-//! marker until no replica has records that wait for it. A replica that missed one of them would
-//! keep those records for ever. It could also pass them on to a new replica, and another leader
-//! could then send that replica a gap in the place of the deletion. So it is not enough that all
-//! replicas hold the deletion: all of them must have compacted their logs past it.
+//! A tombstone must be kept until no replica has the records that it deletes, and a transaction
+//! marker until no replica has records of its transaction. A replica that missed one would keep
+//! those records for ever. It could also replicate them to a new replica, to which another leader
+//! could then send a gap in place of the tombstone. So it is not enough that all replicas hold the
+//! tombstone: all must have compacted their logs past it.
 //!
-//! Followers tell their leader how far they have come, and the leader tells them how far all have.
-//! What it says stays true: a replica that joins later gets its log from those that are here now.
-//! Both numbers travel with heartbeats in `priority`, a field that Raft uses in vote requests only.
-//! Brokers that know nothing of this send 0, and then nothing is removed.
+//! Each follower reports its compacted offset to the leader, which sends back the minimum. That
+//! minimum stays valid, since a replica that joins later gets its log from the current ones. Both
+//! offsets are sent with heartbeats in `priority`, a field that Raft uses only in vote requests.
+//! Brokers without this feature send 0, and then nothing is removed.
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -17,7 +17,7 @@ use super::super::is_witness;
 use super::RaftGroup;
 
 impl RaftGroup {
-    /// All replicas have compacted their logs up to this offset, as far as is known here.
+    /// The offset up to which all replicas are known to have compacted their logs.
     pub fn compacted_by_all(&self) -> i64 {
         self.compacted_by_all
             .max(self.lowest_compacted().unwrap_or(0))
@@ -25,7 +25,7 @@ impl RaftGroup {
 
     /// On a leader: the offset up to which the slowest member has compacted its log.
     fn lowest_compacted(&self) -> Option<i64> {
-        // Before that, members could be missing here that the group has already.
+        // Until the leader has committed an entry of its term, its member list may be incomplete.
         if !self.may_serve() {
             return None;
         }
@@ -38,7 +38,7 @@ impl RaftGroup {
         members.min()
     }
 
-    /// Adds to heartbeats and their answers what [`Self::take_compacted`] takes off there.
+    /// Adds the compacted offset to heartbeats and their responses, for [`Self::take_compacted`].
     pub(super) fn tell_compacted(&mut self, messages: &mut [Message]) {
         for message in messages {
             match message.get_msg_type() {
@@ -52,8 +52,8 @@ impl RaftGroup {
         }
     }
 
-    /// Takes the offset off a message, and learns from a leader how far all have come. Returns how
-    /// far a follower has come that answers a heartbeat.
+    /// Removes the compacted offset from a message. For a heartbeat, updates `compacted_by_all`.
+    /// For a heartbeat response, returns the follower's offset.
     pub(super) fn take_compacted(&mut self, message: &mut Message) -> Option<i64> {
         match message.get_msg_type() {
             MessageType::MsgHeartbeat => {

@@ -1,4 +1,4 @@
-//! When a replica stands for election.
+//! Election timeouts, and the conditions under which a replica starts an election.
 
 use raft::{INVALID_ID, StateRole};
 
@@ -6,8 +6,8 @@ use super::super::{broker_id, witness_id};
 use super::{ELECTION_SOON_TICKS, ELECTION_TICKS, RaftGroup};
 
 impl RaftGroup {
-    /// Draws a new election timeout. Crate `raft` draws one from the thread's random generator
-    /// whenever term or role changes; this replaces it.
+    /// Picks a new election timeout from the seeded generator. It replaces the one that crate
+    /// `raft` takes from the thread's generator whenever the term or role changes.
     pub(super) fn draw_election_timeout(&mut self) {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
@@ -27,9 +27,9 @@ impl RaftGroup {
         }
     }
 
-    /// Whether this replica may stand for election now. Raft panics if it does so while the start
-    /// of a new log does not count as applied yet, or if a sole voter elects itself before its log
-    /// is synced. A replica that was removed and joins again does not know yet who votes.
+    /// Whether this replica may start an election. Raft would panic if a snapshot is not applied
+    /// yet, or if a sole voter elected itself before its log is synced. A replica that is rejoining
+    /// after its removal does not know the voters yet.
     pub(super) fn may_campaign(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let membership = self.membership();
@@ -38,7 +38,7 @@ impl RaftGroup {
             && (log.persisted == log.last_index() || !membership.is_sole_voter(self.raw.raft.id))
     }
 
-    /// Stands for election without waiting; asks first whether it would be elected (pre-vote).
+    /// Starts an election, beginning with a pre-vote, without waiting for the election timeout.
     pub fn campaign(&mut self) {
         if !self.may_campaign() {
             return;
@@ -50,9 +50,9 @@ impl RaftGroup {
         }
     }
 
-    /// The connection to that replica is lost. If it leads, this replica stands for election sooner
-    /// than after mere silence: the others lose the leader, too, and vote soon. (If they still hear
-    /// from it, pre-vote protects it: they do not answer.)
+    /// Handles a lost connection to a replica. If that was the leader, shortens the election
+    /// timeout, since the other replicas have probably lost it too. If they have not, they ignore
+    /// the pre-vote, so the leader is not disrupted.
     pub fn lost(&mut self, raft_id: u64) {
         self.followers.lost(raft_id);
         self.followers.lost(witness_id(broker_id(raft_id)));

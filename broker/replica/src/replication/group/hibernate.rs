@@ -1,7 +1,7 @@
 //! Moves an idle Raft group into and out of hibernation. [`super::super::hibernation`] explains the
 //! protocol.
 //!
-//! A witness has no clock to stop, so it is not asked, and no replica relies on it.
+//! A witness has no timers to stop, so it takes no part, and no replica relies on it.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, StateRole};
@@ -66,9 +66,9 @@ impl RaftGroup {
             && relied.contains(&reliance)
     }
 
-    /// Restarts the clock. `silent_ticks` gives the time since a shard's last heartbeat. A follower
-    /// that is woken by anything but its leader must notify the leader (`tell_leader`), which may
-    /// still be hibernating.
+    /// Wakes this replica from hibernation. `silent_ticks` gives the time since a shard's last
+    /// heartbeat. A follower that is woken by anything but its leader must notify the leader
+    /// (`tell_leader`), which may still be hibernating.
     pub fn wake(&mut self, silent_ticks: impl Fn(&Reliance) -> u64, tell_leader: bool) {
         let Some(relied) = self.hibernation.relies_on.take() else {
             return;
@@ -99,8 +99,9 @@ impl RaftGroup {
         }
     }
 
-    /// A follower's last contact is its shard's last heartbeat, but it counts as active only once
-    /// it responds. So a leader that gets no response steps down one election timeout from now.
+    /// Restores each follower's last contact from its shard's last heartbeat, and pings it. A
+    /// follower counts as active only once it responds, so a leader that gets no response steps
+    /// down after one election timeout.
     fn wake_as_leader(&mut self, relied: &[Reliance], silent_ticks: impl Fn(&Reliance) -> u64) {
         let longest = relied.iter().map(&silent_ticks).max().unwrap_or(0);
         self.ticks += longest;

@@ -1,8 +1,8 @@
-//! The last append time, for a replica that is told where to begin. The replica gets none of the
-//! removed entries, and must keep their promises if it comes to lead.
+//! Sends the last append time with a Raft snapshot. The receiver gets none of the removed entries,
+//! but as leader it must not assign append times earlier than they guaranteed.
 //!
-//! The time travels in `priority`, a field that Raft uses in vote requests only. Earlier versions
-//! send 0 and ignore the field, so it needs no level of the formats.
+//! The time is sent in `priority`, a field that Raft uses only in vote requests. Earlier versions
+//! send 0 and ignore the field, so no feature level is needed.
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -17,7 +17,8 @@ impl RaftGroup {
         }
     }
 
-    /// The time comes from a committed entry, so it holds even if Raft ignores the message.
+    /// Moves the append time from a snapshot message into the log. The time comes from a committed
+    /// entry, so it is valid even if Raft ignores the message.
     pub(super) fn take_kept_time(&mut self, message: &mut Message) {
         if message.get_msg_type() == MessageType::MsgSnapshot && message.priority != 0 {
             let told = Some(std::mem::take(&mut message.priority));

@@ -1,4 +1,4 @@
-//! The members of a group: who they are, how far they have come, and how they change.
+//! The members of a Raft group: their replication progress, and membership changes.
 
 use raft::INVALID_ID;
 use raft::eraftpb::{Entry as RaftEntry, EntryType};
@@ -27,8 +27,7 @@ impl RaftGroup {
         self.membership().has_others(self.raw.raft.id)
     }
 
-    /// Sets the members that the group is to have from now on. A target that is not newer than the
-    /// last one changes nothing.
+    /// Sets the target membership. A target that is not newer than the current one is ignored.
     pub fn aim_at(&mut self, target: Target) {
         if target.epoch > self.target.epoch {
             self.target = target;
@@ -36,7 +35,7 @@ impl RaftGroup {
         }
     }
 
-    /// Takes the next step towards the target, if this replica leads and there is one.
+    /// On a leader: takes the next step towards the target membership, if there is one.
     pub fn pursue(&mut self) -> Result<(), GroupError> {
         if !self.may_serve() || self.is_handing_over() || self.raw.raft.has_pending_conf() {
             return Ok(());
@@ -99,8 +98,7 @@ impl RaftGroup {
         self.draw_election_timeout();
     }
 
-    /// Whether that member, voter or learner, is heard from and keeps up with the log. A witness
-    /// has nothing to catch up on.
+    /// Whether a voter or learner is responsive and in sync. A witness need only be responsive.
     pub(super) fn keeps_up(&self, raft_id: u64) -> bool {
         if is_witness(raft_id) {
             return self.followers.is_heard(raft_id, self.ticks);
@@ -135,7 +133,7 @@ impl RaftGroup {
         self.in_sync_progress().count()
     }
 
-    /// On a leader: whether the in-sync replicas and a witness that answers can commit.
+    /// On a leader: whether the in-sync replicas and a responsive witness form a majority.
     pub fn has_majority_in_sync(&self) -> bool {
         let members = self.raw.raft.prs().iter();
         let witnesses = members.filter(|(id, _)| is_witness(**id) && self.keeps_up(**id));
@@ -151,7 +149,7 @@ impl RaftGroup {
             .map(|(id, progress)| (*id, progress))
     }
 
-    /// On a leader: of the other in-sync replicas, the one that holds the most of the log.
+    /// On a leader: the other in-sync replica with the longest matching log.
     pub fn successor(&self) -> Option<u64> {
         let own = self.raw.raft.id;
         self.in_sync_progress()
@@ -160,7 +158,7 @@ impl RaftGroup {
             .map(|(id, _)| id)
     }
 
-    /// On a leader: what it knows of the members with records, itself included.
+    /// On a leader: the progress of all members except witnesses, including itself.
     pub fn members(&self) -> Vec<Member> {
         let raft = &self.raw.raft;
         let replicas = raft.prs().iter().filter(|(id, _)| !is_witness(**id));
@@ -194,12 +192,12 @@ impl RaftGroup {
             .count()
     }
 
-    /// At least this many replicas hold every committed entry.
+    /// The minimum number of replicas that hold each committed entry.
     pub fn majority(&self) -> usize {
         membership::majority(&self.membership().conf)
     }
 
-    /// How many replicas vote.
+    /// The number of voters, excluding witnesses.
     pub fn voters_count(&self) -> usize {
         let voters = membership::voters(&self.membership().conf);
         voters.iter().filter(|id| !is_witness(**id)).count()

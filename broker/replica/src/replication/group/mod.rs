@@ -1,11 +1,11 @@
 //! One Raft group, driven step by step.
 //!
-//! Crate `raft` decides, and asks its host to write, send and apply. [`RaftGroup::process_ready`]
-//! does the writing (into the page cache, through the log) and reports the rest. The caller syncs
-//! when it sees fit, together with other groups, and then calls [`RaftGroup::persisted`]. Two rules
-//! of crate `raft` keep this safe: nothing is proposed or stepped between taking a `Ready` and
-//! `advance_append_async`, and votes and acknowledgements leave only after the sync of the very
-//! `Ready` that they came with.
+//! Crate `raft` does no I/O, and leaves writing, sending and applying to its host.
+//! [`RaftGroup::process_ready`] appends to the log (into the page cache) and returns the remaining
+//! work. The caller syncs later, together with other groups, and then calls
+//! [`RaftGroup::persisted`]. Two rules of crate `raft` keep this safe: nothing is proposed or
+//! stepped between taking a `Ready` and `advance_append_async`, and votes and acknowledgements are
+//! sent only after their own `Ready` is synced.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -49,15 +49,14 @@ pub use slow::Slow;
 /// A tick of Raft's clock, in milliseconds.
 pub const TICK_MS: i64 = 100;
 
-/// A replica that hears nothing from a leader stands for election after at least this many ticks,
-/// and after at most twice as many (Raft's randomised timeout).
+/// The minimum election timeout in ticks. The randomised timeout is up to twice as long.
 pub const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 3;
 
-/// Messages with entries that may be in flight to one member.
+/// The maximum number of append messages in flight to one member.
 const INFLIGHT_MESSAGES_MAX: usize = 128;
 
-/// A message to a member has entries of at most this many bytes, or one entry.
+/// The maximum size of the entries in one message. A larger entry is sent on its own.
 pub const MESSAGE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Recovery searches the log for membership changes in pieces of this many entries.
@@ -66,7 +65,7 @@ const STUBS_AT_ONCE_MAX: u64 = 4096;
 /// A replica that loses the connection to its leader stands for election within this many ticks.
 const ELECTION_SOON_TICKS: usize = 4;
 
-/// Why a group could not go on.
+/// An error in driving a Raft group.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
     #[error("the group is not led by this broker")]
@@ -96,7 +95,7 @@ pub enum GroupError {
     Diverged(String),
 }
 
-/// The outcome of one turn of [`RaftGroup::process_ready`].
+/// The result of one call of [`RaftGroup::process_ready`].
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Pass this to [`RaftGroup::persisted`] once the log and the hard state are synced. `None` if
@@ -104,26 +103,26 @@ pub struct Progress {
     pub ready_number: Option<u64>,
     /// The hard state to be saved before that sync.
     pub hard_state: Option<HardState>,
-    /// The last entry that is now committed, if that moved.
+    /// The new commit index, if it has advanced.
     pub committed: Option<RaftIndex>,
     /// The membership or the last assignment reached has changed: save the group's state.
     pub membership_changed: bool,
     /// Messages to send now. Those that must wait for a sync come from [`RaftGroup::persisted`].
     pub messages: Vec<Message>,
-    /// Raft refused what was proposed since the last turn: it is not in the log and will not be.
+    /// Raft dropped the entries proposed since the last call. They will never be in the log.
     pub proposals_refused: bool,
     /// Batches that a follower has written, in order. They replace everything that the log held
     /// from the first one's offset on.
     pub replicated: Vec<Replicated>,
-    /// A committed entry moved the log start offset up to here.
+    /// The new log start offset, if a committed entry has advanced it.
     pub log_start_offset: Option<i64>,
     /// The last state of the remote store that was committed in this turn.
     pub remote: Option<Box<RemoteLog>>,
-    /// The log has been replaced by an empty one that begins here.
+    /// The snapshot that this call installed, which replaced the log with an empty one.
     pub started_anew: Option<Box<RaftSnapshot>>,
 }
 
-/// A batch that a follower has written: the parts that concern its producer.
+/// The parts of a batch that a follower needs to update its producer state.
 #[derive(Debug, Clone, Copy)]
 pub struct Replicated {
     pub header: BatchHeader,
@@ -131,7 +130,7 @@ pub struct Replicated {
     pub marker: Option<TransactionMarker>,
 }
 
-/// The parts from which a group starts. [`RaftGroup::into_parts`] hands them back for a new start.
+/// The state from which a group starts. [`RaftGroup::into_parts`] returns it for a restart.
 pub struct Parts {
     pub log: Log,
     pub hard_state: HardState,
@@ -147,20 +146,19 @@ pub struct RaftGroup {
     committed: RaftIndex,
     /// The number of the last `Ready` taken.
     last_ready: u64,
-    /// The numbers of the `Ready`s that wait for their sync, in order. Telling Raft that a `Ready`
-    /// is persisted says the same of all earlier ones. So a `Ready` that needs no sync must not be
-    /// reported while one of these waits.
+    /// The numbers of the `Ready`s that await their sync, in order. Reporting a `Ready` to Raft as
+    /// persisted covers all earlier ones. So a `Ready` that needs no sync must not be reported
+    /// while this queue is not empty.
     unsynced: VecDeque<u64>,
     /// Entries that are proposed, but not yet handed to Raft.
     proposals: Vec<RaftEntry>,
-    /// The term in which `proposals` were made; their batches are stamped with its epoch. A replica
-    /// that is alone can lose the leadership and win it again before the proposals are handed over.
+    /// The term in which `proposals` were made; their batches carry its leader epoch. A sole
+    /// replica can lose and regain the leadership before the proposals are passed to Raft.
     proposals_term: Term,
     /// Messages that must wait until the `Ready` of that number, and all before it, are synced.
     held_back: VecDeque<(u64, Vec<Message>)>,
-    /// Set while the log's replacement is not persisted yet: the `Ready` with which the log was
-    /// replaced, and the entry before the new log's first. That entry counts as applied once the
-    /// `Ready` is persisted.
+    /// Set until an installed snapshot is persisted: the number of its `Ready`, and the snapshot's
+    /// index. That index is reported as applied once the `Ready` is persisted.
     started_in: Option<(u64, u64)>,
     /// While leading: when each follower was last heard from, and how well it keeps up.
     followers: Followers,
@@ -171,23 +169,24 @@ pub struct RaftGroup {
     random: u64,
     /// The term and role for which the last election timeout was drawn.
     drawn_for: (u64, StateRole),
-    /// The members that the group is to have.
+    /// The target membership.
     target: Target,
-    /// The term and index of the entry that logs the last step towards `target`.
+    /// The term and index of the last entry proposed as a step towards `target`.
     step_under_way: Option<(Term, RaftIndex)>,
-    /// The last assignment that this replica is known to survive; `None` if no assignment can
-    /// remove it. See [`assignment`].
+    /// The epoch of the last assignment that this replica is known to survive; `None` if no
+    /// assignment can remove it. See [`assignment`].
     lasts_through: Option<u64>,
-    /// See [`compaction`].
+    /// The offset up to which all replicas have compacted their logs; see [`compaction`].
     compacted_by_all: i64,
     hibernation: hibernate::HibernationState,
     pace: pace::Pace,
-    /// The entries that change the log's start checkpoint and may not be applied yet; see [`slow`].
+    /// The indexes of possibly unapplied entries that change the log's start checkpoint; see
+    /// [`slow`].
     log_starts: Vec<u64>,
 }
 
 impl GroupError {
-    /// Whether the replica has lost what it acknowledged, so that another has to take its place.
+    /// Whether the error means that the replica has lost acknowledged data and must be replaced.
     pub fn is_damage(&self) -> bool {
         matches!(
             self,
@@ -209,7 +208,7 @@ impl RaftGroup {
         membership: &Membership,
     ) -> Result<RaftIndex, StorageError> {
         let last = log.last_index();
-        // Otherwise Raft would hand out all entries of a restored log at once.
+        // Count restored entries as committed, or Raft would return all of them at once to apply.
         let restored = log.remote().map_or(0, |remote| remote.restored_index);
         let commit = hard_state.commit.max(restored);
         let known = RaftIndex(commit.clamp(log.first_index().0 - 1, last.0));
@@ -218,8 +217,8 @@ impl RaftGroup {
         }
         let earliest_offset = log.reader().earliest_offset();
         let remote_revision = log.remote().map_or(0, |remote| remote.revision);
-        // Stop before the first entry that still has to change the membership, the log's start or
-        // the remote log. Raft then hands out this entry again, and everything after it.
+        // Stop before the first unapplied change of the membership, the log start or the remote
+        // log. Raft then returns that entry and all later ones to be applied.
         let mut from = RaftIndex(known.0 + 1);
         while from <= last {
             let end = RaftIndex(last.0.min(from.0 + STUBS_AT_ONCE_MAX) + 1);
@@ -259,7 +258,7 @@ impl RaftGroup {
         let sole_voter = membership.is_sole_voter(raft_id);
         let committed = Self::recovered_commit(raft_id, &log, &hard_state, &membership)?;
         hard_state.commit = restart::proven_commit(&log, committed)?.0;
-        // The log knows the later term if it was written before the hard state was saved.
+        // The log has a later term than the hard state if it was written before that was saved.
         let last_term = log.term(log.last_index()).map_or(0, |term| term.0);
         if hard_state.term < last_term {
             hard_state.term = last_term;
@@ -288,7 +287,7 @@ impl RaftGroup {
         let mut raw =
             RawNode::new(&config, storage, &raft_logger::logger()).map_err(GroupError::Start)?;
         if sole_voter {
-            // Nobody else could be elected; waiting for a timeout would only delay the start.
+            // Campaign at once: a sole voter has no reason to wait for the election timeout.
             raw.campaign().map_err(GroupError::Start)?;
         }
         let mut group = Self {
@@ -318,7 +317,7 @@ impl RaftGroup {
         Ok(group)
     }
 
-    /// Sets how many bytes of entries a message to a member may have.
+    /// Sets the maximum size of the entries in one message to a member.
     pub fn limit_messages(&mut self, bytes_max: u64) {
         self.raw.raft.max_msg_size = bytes_max;
         self.raw.mut_store().backlog.get_mut().bytes_max = bytes_max;
@@ -343,9 +342,9 @@ impl RaftGroup {
         }
     }
 
-    /// Raft sends nothing more to a replica that it has told where to begin, until it learns what
-    /// became of that message. The message may have been lost. It is small, so it is reported as
-    /// failed, and Raft sends it again.
+    /// Makes Raft resend pending snapshots, by reporting them as failed. Raft sends nothing more to
+    /// a replica until it learns the outcome of its snapshot, which may have been lost. Snapshots
+    /// are small, so resending is cheap.
     fn tell_again_where_to_begin(&mut self) {
         let waiting: Vec<u64> = self
             .raw
@@ -360,7 +359,7 @@ impl RaftGroup {
         }
     }
 
-    /// Takes a message from another replica.
+    /// Processes a Raft message from another replica.
     ///
     /// After an error this replica must take no further part in the group: it has lost entries that
     /// it had acknowledged, or its log contradicts the group's.
@@ -388,7 +387,7 @@ impl RaftGroup {
             return Ok(());
         }
         if kind == MessageType::MsgAppend && !has_sound_batches(&message) {
-            // The records were damaged on their way; the leader sends them again.
+            // Drop records that were corrupted in transit. The leader resends them.
             logging::warn!("damaged records from another broker were refused");
             return Ok(());
         }
@@ -398,11 +397,11 @@ impl RaftGroup {
                 last,
             });
         }
-        // raft-rs panics if a log contradicts what is committed. This happens only on disks that
-        // lie, and is no reason to take the other partitions down.
+        // Catch the panic of raft-rs on a log that conflicts with committed entries. Only a faulty
+        // disk causes that, and it must not take the other partitions down.
         let stepped = catch_unwind(AssertUnwindSafe(|| self.raw.step(message)));
         match stepped {
-            // Raft refuses messages of former members and the like; that needs no action.
+            // Ignore errors from `step`, such as for a message from a former member.
             Ok(_) => {
                 self.changed();
                 if self.is_leader() {
@@ -419,13 +418,13 @@ impl RaftGroup {
         }
     }
 
-    /// A message to that replica was lost on the way.
+    /// Reports to Raft that a message to that replica was lost.
     pub fn unreachable(&mut self, raft_id: u64) {
         self.raw.report_unreachable(raft_id);
     }
 
-    /// Starts to hand the leadership to that replica. Proposals are refused until it leads, or
-    /// until Raft gives up the attempt after an election timeout.
+    /// Starts a leadership transfer to that replica. Proposals are refused until it completes, or
+    /// until Raft aborts it after an election timeout.
     pub fn transfer_to(&mut self, raft_id: u64) {
         self.raw.transfer_leader(raft_id);
     }
@@ -455,11 +454,11 @@ impl RaftGroup {
         &mut self.raw.mut_store().log
     }
 
-    /// Takes the group apart, to start it anew on its log.
+    /// Consumes the group and returns the state from which it can be restarted.
     pub fn into_parts(self) -> Parts {
         let storage = self.raw.raft.r.raft_log.store;
         let mut hard_state = storage.hard_state;
-        // Entries that are committed but not handed out yet must be handed out after the start.
+        // Lower the commit index, so that unapplied entries are still applied after the restart.
         hard_state.commit = hard_state.commit.min(self.committed.0);
         Parts {
             log: storage.log,
@@ -481,7 +480,7 @@ impl RaftGroup {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Whether this replica neither leads nor stands for election.
+    /// Whether this replica is a follower, rather than a leader or a candidate.
     pub fn is_follower(&self) -> bool {
         self.raw.raft.state == StateRole::Follower
     }
@@ -503,7 +502,7 @@ impl RaftGroup {
     }
 }
 
-/// Whether the batches' own checksums are right; the transport between brokers does not check them.
+/// Verifies the CRCs of the batches in a message, which the transport does not check.
 fn has_sound_batches(message: &Message) -> bool {
     message.entries.iter().all(
         |entry| match entry.context.first_chunk::<BATCH_PREFIX_BYTES>() {

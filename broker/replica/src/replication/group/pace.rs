@@ -1,4 +1,4 @@
-//! Lets members catch up no faster than their throttles allow; see [`super::super::throttle`].
+//! Applies replication throttles to members that are catching up; see [`super::super::throttle`].
 //!
 //! Raft sends to a member as long as its window of in-flight messages has room. The window of a
 //! throttled member is kept shut, and opened for one message at a time while the quotas allow it.
@@ -28,12 +28,13 @@ impl Throttle {
     }
 }
 
-/// The members that are held back, and why.
+/// The group's throttle, and the members that it currently limits, each with its quotas.
 #[derive(Default)]
 pub(super) struct Pace {
     throttle: Throttle,
     held: Vec<(u64, Sides)>,
-    /// Bytes that the quotas have been charged for, in messages that Raft has not handed out yet.
+    /// Bytes already charged to the quotas, in messages that Raft has not returned in a `Ready`
+    /// yet.
     known_bytes: u64,
 }
 
@@ -42,7 +43,7 @@ impl RaftGroup {
         self.pace.throttle = throttle;
     }
 
-    /// To be called at each tick: lets members catch up as far as quotas allow.
+    /// Sends entries to throttled members as far as the quotas allow. Call it at each tick.
     pub fn pace_members(&mut self, now_ms: i64) {
         self.hold_members();
         for (id, sides) in self.pace.held.clone() {
@@ -63,14 +64,15 @@ impl RaftGroup {
                 self.pace.known_bytes += bytes;
             }
             if self.has_been_sent_all(id) {
-                // Raft finds lost messages by sending an empty one, which needs an open window.
+                // Leave the window open: Raft detects lost messages by sending an empty append.
                 self.open_window(id);
             }
         }
     }
 
-    /// To be called whenever members or leader may have changed, and before Raft takes the next
-    /// message of a member: Raft answers that by sending everything that the member lacks.
+    /// Updates which members are throttled, and their windows. Call it whenever the members or the
+    /// leader may have changed, and before Raft processes a member's next message, to which it
+    /// would respond by sending all the entries that the member lacks.
     pub(super) fn hold_members(&mut self) {
         if self.pace.throttle.names_nobody() && self.pace.held.is_empty() {
             return;
@@ -125,7 +127,8 @@ impl RaftGroup {
                 .followers
                 .contains(throttle.partition, broker_id(id))
         };
-        // A reassignment lists its new replicas as followers. Old ones catch up at full speed.
+        // If any member is listed as a follower, throttle only those. A reassignment lists its new
+        // replicas there, so the old ones catch up at full speed.
         let lists_followers = members().any(is_listed);
         let throttled = members().filter_map(|id| {
             let follower = is_listed(id);
@@ -192,7 +195,8 @@ fn entry_bytes(message: &Message) -> u64 {
         .entries
         .iter()
         .map(|entry| match internal_kind(entry) {
-            // These travel together in a few bytes. But a message must not count as empty.
+            // Runs of removed entries are encoded in a few bytes. Count 1 so that the total is
+            // not 0.
             Some(InternalKind::Removed) => 1,
             _ => (entry.data.len() + entry.context.len()) as u64,
         })

@@ -1,4 +1,4 @@
-//! Proposals of a leader, on their way to Raft.
+//! Queues a leader's proposals and passes them to Raft in batches.
 
 use raft::eraftpb::{Entry as RaftEntry, Message, MessageType};
 use streamgauge_protocol::batch::StampedBatch;
@@ -16,9 +16,9 @@ impl RaftGroup {
 
     /// Proposes one batch that has been stamped with its offset and this leader's epoch.
     ///
-    /// The stamped prefix travels in the entry's context and the rest, a slice of the client's
-    /// frame, in its data: nothing is copied. Only a leader takes proposals. A follower would
-    /// forward them to its leader, which may have given the stamped offset to another batch.
+    /// The stamped prefix goes in the entry's context, and the rest, a slice of the client's frame,
+    /// in its data, so the records are not copied. Fails on a follower, which would forward the
+    /// proposal to a leader that may have given the stamped offset to another batch.
     pub fn propose(&mut self, batch: StampedBatch) -> Result<RaftIndex, GroupError> {
         if !self.is_leader() {
             return Err(GroupError::NotLeader);
@@ -30,7 +30,7 @@ impl RaftGroup {
         })
     }
 
-    /// Proposes that the log start offset be moved up, on all replicas.
+    /// Proposes to advance the log start offset on all replicas.
     pub fn propose_log_start(&mut self, offset: i64) -> Result<RaftIndex, GroupError> {
         if !self.is_leader() {
             return Err(GroupError::NotLeader);
@@ -66,8 +66,8 @@ impl RaftGroup {
         })
     }
 
-    /// Queues an entry for the next turn. All that is proposed between two turns goes to Raft, and
-    /// to each follower, as one message.
+    /// Queues an entry for the next `process_ready`, and returns its index. All queued entries go
+    /// to Raft, and to each follower, as one message.
     pub(super) fn propose_entry(&mut self, entry: RaftEntry) -> Result<RaftIndex, GroupError> {
         if self.is_handing_over() {
             return Err(GroupError::NotLeader);

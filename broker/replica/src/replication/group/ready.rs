@@ -1,4 +1,5 @@
-//! Handles Raft's `Ready`: entries are written and applied, messages leave or wait for a sync.
+//! Processes Raft's `Ready`: writes and applies entries, and releases messages or holds them until
+//! a sync.
 
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry as RaftEntry, EntryType, Message, Snapshot};
@@ -19,9 +20,9 @@ impl RaftGroup {
         !self.proposals.is_empty() || self.raw.has_ready()
     }
 
-    /// If the next turn is going to replace the log: the membership that comes with the new log. It
-    /// must be durable before that turn, since the new log does not contain it. The old log does
-    /// not contradict it.
+    /// The membership in the pending snapshot, if there is one. It must be made durable before
+    /// `process_ready` installs the snapshot, since the new log does not contain it. It is also
+    /// consistent with the old log.
     pub fn membership_to_come(&self, now_ms: i64) -> Option<Membership> {
         let snapshot = self.raw.snap()?;
         let metadata = snapshot.get_metadata();
@@ -35,8 +36,8 @@ impl RaftGroup {
         })
     }
 
-    /// Takes what Raft has ready: appends its entries to the log, applies membership changes and
-    /// reports what the caller must save, sync and send.
+    /// Processes Raft's next `Ready`: appends its entries to the log, applies membership changes,
+    /// and returns what the caller must save, sync and send.
     ///
     /// After an error the group must not be driven again; [`Self::into_parts`] gives its log back.
     pub fn process_ready(&mut self, now_ms: i64) -> Result<Progress, GroupError> {
@@ -76,7 +77,8 @@ impl RaftGroup {
         if let Some(hard_state) = ready.hs() {
             let before =
                 std::mem::replace(&mut self.raw.mut_store().hard_state, hard_state.clone());
-            // The commit index alone is worth no sync. The shard notes it from time to time.
+            // Save the hard state only if the term or vote changed. The shard saves the commit
+            // index periodically.
             if (before.term, before.vote) != (hard_state.term, hard_state.vote) {
                 progress.hard_state = Some(hard_state.clone());
             }
@@ -106,14 +108,14 @@ impl RaftGroup {
         Ok(progress)
     }
 
-    /// The corruption that a read for a follower has found since this was last asked.
+    /// Takes the corruption error, if any, that a read for a follower has hit since the last call.
     pub(crate) fn take_damage(&self) -> Option<StorageError> {
         let mut unread = self.raw.store().unread.borrow_mut();
         unread.take_if(|error| matches!(error, StorageError::Corrupt(_)))
     }
 
-    /// Fails if a read for a follower has met an error that may pass, so that another replica leads
-    /// meanwhile. A sole voter goes on, since nobody else could lead.
+    /// Fails if a read for a follower has hit a possibly transient error, so that another replica
+    /// takes over as leader. A sole voter only logs the error, since no other replica could lead.
     fn check_readable(&self) -> Result<(), GroupError> {
         let mut unread = self.raw.store().unread.borrow_mut();
         let Some(error) = unread.take_if(|error| !matches!(error, StorageError::Corrupt(_))) else {
@@ -126,7 +128,7 @@ impl RaftGroup {
         Err(GroupError::Unreadable(error))
     }
 
-    /// Replaces the log by an empty one that begins where the leader says.
+    /// Installs the leader's snapshot, replacing the log with an empty one that starts there.
     fn start_anew(&mut self, snapshot: &Snapshot, now_ms: i64) -> Result<RaftSnapshot, GroupError> {
         let metadata = snapshot.get_metadata();
         let (index, term) = (RaftIndex(metadata.index), Term(metadata.term));
@@ -151,7 +153,7 @@ impl RaftGroup {
         Ok(start)
     }
 
-    /// Takes out the held-back messages that need not wait any longer.
+    /// Removes and returns the held-back messages whose `Ready` is synced.
     fn release(&mut self) -> Vec<Message> {
         let mut released = Vec::new();
         let first_unsynced = self.unsynced.front().copied().unwrap_or(u64::MAX);
@@ -192,8 +194,8 @@ impl RaftGroup {
                 .find(|entry| entry.term == term)
                 .map(|entry| (Term(term), RaftIndex(entry.index)));
         }
-        // Entries of the current term on a leader are its own proposals, so it knows their
-        // producers already.
+        // A leader has already updated the producer state for its own proposals, which are the
+        // entries of its current term.
         let is_own = is_leader && entries.iter().all(|entry| entry.term == term);
         if is_own {
             return Ok(Vec::new());
@@ -238,8 +240,8 @@ impl RaftGroup {
                 continue;
             }
             if entry.index <= self.membership().index {
-                // The membership includes this change already, for instance because it came with
-                // the leader's snapshot.
+                // Skip a change that the membership already includes, for example from the leader's
+                // snapshot.
                 continue;
             }
             let change = ConfChangeV2::parse_from_bytes(&entry.data)
@@ -267,13 +269,13 @@ impl RaftGroup {
         Ok(())
     }
 
-    /// Whether nothing but the `Ready` with that number waits for a sync.
+    /// Whether no `Ready` other than `ready_number` is waiting for a sync.
     pub fn only_waits_for(&self, ready_number: u64) -> bool {
         self.unsynced.iter().all(|number| *number == ready_number)
     }
 
-    /// The log and the hard state of that `Ready`, and of those before it, are synced. Returns the
-    /// messages that waited for it.
+    /// Records that the log and hard state are synced up to and including that `Ready`. Returns the
+    /// messages that were held back for the sync.
     #[must_use]
     pub fn persisted(&mut self, ready_number: u64) -> Vec<Message> {
         while self

@@ -1,4 +1,4 @@
-//! What a recovered log proves to be committed, beyond the saved commit index.
+//! Infers a later commit index than the saved one from a recovered log.
 
 use streamgauge_storage::log::Log;
 use streamgauge_storage::{RaftIndex, StorageError};
@@ -6,11 +6,11 @@ use streamgauge_storage::{RaftIndex, StorageError};
 use super::super::log_storage::InternalKind;
 use super::STUBS_AT_ONCE_MAX;
 
-/// The last membership change that another one follows in the log, or `known` if that is later.
+/// The index of the second-to-last membership change in the log, or `known` if that is later.
 ///
-/// A leader logs a change only once the one before is committed. A crash may leave both in the log
-/// and neither in the saved state. The replica would then stand for election among voters that are
-/// two changes old, whose majority need not overlap the present one.
+/// A leader logs a change only once the previous one is committed. A crash may leave both in the
+/// log and neither in the saved state. Without this inference, the replica would campaign with a
+/// voter set that is two changes old, whose majority need not overlap the current one.
 pub(super) fn proven_commit(log: &Log, known: RaftIndex) -> Result<RaftIndex, StorageError> {
     let (mut proven, mut latest) = (known, known);
     let end = log.last_index().next().0;

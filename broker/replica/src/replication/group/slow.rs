@@ -1,5 +1,5 @@
-//! Foresees whether the next turn has to wait for the disk. A wrong guess costs only time: a turn
-//! does the same on any thread.
+//! Predicts whether the next `process_ready` will block on the disk. A wrong prediction costs only
+//! time, since the call has the same effect on any thread.
 
 use raft::eraftpb::Entry as RaftEntry;
 use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
@@ -8,10 +8,10 @@ use streamgauge_storage::log::Roll;
 use super::super::log_storage::{InternalKind, internal_kind};
 use super::RaftGroup;
 
-/// More than the frame of an entry without records adds to its payload.
+/// An upper bound on the framing overhead of an entry without records.
 const FRAME_BYTES: usize = 2 * BATCH_HEADER_BYTES;
 
-/// The reason why a turn waits for the disk.
+/// The reason why `process_ready` will block on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Slow {
     StartAnew,

@@ -1,5 +1,5 @@
-//! A replica's dealings with the witness of its group; see [`super::super::failover`] for the
-//! rules. A partition that moves may have two witnesses, one among the old voters and one among the
+//! A replica's interaction with its group's witness; see [`super::super::failover`] for the rules.
+//! During a reassignment there may be two witnesses, one among the old voters and one among the
 //! new.
 
 use raft::ProgressState;
@@ -15,7 +15,7 @@ impl RaftGroup {
         voters.any(|id| is_witness(*id))
     }
 
-    /// To be called at each tick: decides which replicas are unavailable.
+    /// Determines which replicas are unavailable. Call it at each tick.
     pub(super) fn assess_replicas(&mut self) {
         if !self.has_witness() {
             self.failover.tick(&[]);
@@ -36,7 +36,7 @@ impl RaftGroup {
         self.ask_witnesses();
     }
 
-    /// To be called when Raft has taken a message.
+    /// Updates the failover state after Raft has processed a message from `from`.
     pub(super) fn heard_for_failover(&mut self, from: u64) {
         match is_witness(from) {
             true => self.failover.heard_witness(),
@@ -45,7 +45,7 @@ impl RaftGroup {
         self.ask_witnesses();
     }
 
-    /// Asks the witnesses to acknowledge further entries, if the rules call for that.
+    /// Asks the witnesses to acknowledge further entries, if the failover rules require it.
     pub(super) fn ask_witnesses(&mut self) {
         let leads = |(term, _): &_| *term == self.term() && self.is_leader();
         let Some((_, term_start)) = self.term_start.filter(leads) else {
@@ -61,7 +61,7 @@ impl RaftGroup {
         }
     }
 
-    /// Sends the witnesses a heartbeat out of turn.
+    /// Sends the witnesses an immediate heartbeat.
     fn call_witnesses(&mut self) {
         let voters = membership::voters(&self.membership().conf);
         let raft = &mut self.raw.raft;
@@ -90,8 +90,8 @@ impl RaftGroup {
             let Some(progress) = raft.mut_prs().get_mut(message.to) else {
                 return false;
             };
-            // Raft reads no entries for a member that it believes to be waiting for a snapshot, but
-            // counts its acknowledgements. This wait never ends.
+            // Keep the witness in the `Snapshot` state for ever. In that state, Raft reads no
+            // entries for it but still counts its acknowledgements.
             progress.state = ProgressState::Snapshot;
             progress.pending_snapshot = u64::MAX;
             match message.get_msg_type() {

@@ -1,8 +1,8 @@
-//! Raft messages between brokers, as bytes.
+//! The wire format of Raft messages between brokers.
 //!
-//! The codec is our own: crate `raft` brings protobuf 2, whose parser has an open advisory and must
-//! not see what comes from the network. A message has two parts, so that record data is neither
-//! copied nor read here:
+//! This is a custom codec, because crate `raft` uses protobuf 2, whose parser has an open security
+//! advisory and must not parse network input. A message has two parts, so that record data is
+//! neither copied nor read here:
 //!
 //! ```text
 //! head      version u8 │ type u8 │ flags u8 │ to │ from │ term │ log term │ index │ commit │
@@ -20,17 +20,17 @@
 //! kind      0 ordinary entry, 1 conf change, 2 conf change v2; 0x80 is added for `sync_log`
 //! ```
 //!
-//! Numbers with a width are big-endian. Numbers without a width are varints (seven bits a byte, the
-//! lowest first, in the shortest form; `priority` is zigzag-coded), since heartbeats of thousands
-//! of groups are mostly small numbers. `context`, a snapshot's data and lists begin with their
-//! length. Entries have fixed widths: a few bytes do not matter beside record data, and if entries
-//! could be very short, a small message could make its reader allocate a lot.
+//! Numbers with a width are big-endian. The others are varints (seven bits a byte, the lowest
+//! first, in the shortest form; `priority` is zigzag-coded), since the heartbeats of thousands of
+//! groups consist mostly of small numbers. `context`, a snapshot's data and lists are prefixed with
+//! their length. Entries have fixed widths: a few bytes are negligible beside record data, and very
+//! short entries would let a small message cause large allocations in the decoder.
 //!
-//! Record data is the data of an ordinary entry whose context is the prefix of a batch, if it is
-//! longer than 256 bytes. Shorter data is copied, which costs less than a slice of its own. Record
-//! data carries the CRC-32C of its batch, and the replica that appends the batch has to check it.
-//! Everything else, including what groups log beside records, lies in the head, which the transport
-//! covers with a checksum.
+//! Record data is the data of an ordinary entry whose context is a batch prefix, if it is longer
+//! than 256 bytes. Shorter data is copied into the head, which is cheaper than a separate slice.
+//! Record data is covered by its batch's CRC-32C, which the replica that appends the batch must
+//! verify. Everything else, including internal entries, is in the head, which the transport
+//! checksums.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::eraftpb::{
@@ -56,17 +56,17 @@ const ENTRY_FIXED_BYTES: usize = 1 + 8 + 8 + 4 + 4;
 
 const GAP: u8 = 0x40;
 const GAP_DATA_BYTES: usize = 8;
-/// A message has at most this many entries in gaps, since its reader makes memory for each of them.
+/// The maximum number of gap entries in one message, since the decoder allocates memory for each.
 const GAP_ENTRIES_MAX: usize = 64 * 1024;
 
-/// Three fixed bytes and thirteen numbers of at least one byte: eleven fields, the context's length
-/// and the count of entries.
+/// The minimum size of a head: three fixed bytes and thirteen varints (eleven fields, the context's
+/// length and the entry count).
 const HEAD_BYTES_MIN: usize = 3 + 13;
 /// The fixed fields of a head take at most this many bytes.
 const HEAD_BYTES_MAX: usize = 3 + 13 * varint::BYTES_MAX;
 
-/// Membership changes are the only thing that is still parsed with protobuf. Real ones have some
-/// dozens of bytes.
+/// The size limit of a membership change, the only data that protobuf still parses. Real changes
+/// have a few dozen bytes.
 pub const CONF_CHANGE_BYTES_MAX: usize = 4 * 1024;
 
 /// Data up to this length is copied into the head.
@@ -106,8 +106,8 @@ pub enum WireError {
 
 /// Checks whether a message may be sent. [`decode`] refuses the same messages.
 ///
-/// Proposals stay where they are made. A follower of crate `raft` would forward them to its leader,
-/// which may have given the offsets stamped into them to other batches.
+/// Proposals are refused. A follower in crate `raft` would forward them to its leader, which may
+/// have given their stamped offsets to other batches.
 pub fn check(message: &Message) -> Result<(), WireError> {
     check_travels(message.msg_type)?;
     for entry in message.entries.iter() {
@@ -122,7 +122,7 @@ pub fn check(message: &Message) -> Result<(), WireError> {
     }
 }
 
-/// Whether two neighbours are removed entries that differ only in their index.
+/// Whether two adjacent entries were removed by compaction and differ only in their index.
 fn is_same_gap(entry: &Entry, next: &Entry) -> bool {
     entry.context[..] == [GAP_KIND]
         && entry.data.len() == GAP_DATA_BYTES
@@ -169,7 +169,7 @@ fn check_entry(entry_type: EntryType, data_bytes: usize) -> Result<(), WireError
     }
 }
 
-/// Whether an entry's data lies apart from the head.
+/// Whether an entry's data goes in the data part of the message rather than in the head.
 fn is_record_data(entry_type: EntryType, context_bytes: usize, data_bytes: usize) -> bool {
     entry_type == EntryType::EntryNormal
         && context_bytes == BATCH_PREFIX_BYTES
@@ -180,7 +180,7 @@ fn length_u32(what: &'static str, bytes: usize) -> Result<u32, WireError> {
     u32::try_from(bytes).map_err(|_| WireError::TooLarge { what, bytes })
 }
 
-/// An upper bound for the bytes that a message takes, head and data. Queues count with it.
+/// An upper bound on a message's encoded size, head and data, for the limits of queues.
 pub fn bytes_at_most(message: &Message) -> usize {
     let entries = message.entries.iter();
     let mut bytes = HEAD_BYTES_MAX + message.context.len();
@@ -198,11 +198,11 @@ pub fn bytes_at_most(message: &Message) -> usize {
     bytes
 }
 
-/// The two parts of one or several messages.
+/// The head and the record data of one or more encoded messages.
 #[derive(Debug, Default)]
 pub struct Encoded {
     pub head: BytesMut,
-    /// Slices of the entries' own data.
+    /// The record data, as slices that share the entries' buffers.
     pub data: Vec<Bytes>,
 }
 
@@ -218,7 +218,7 @@ pub fn encode(message: &Message) -> Result<Vec<Bytes>, WireError> {
     Ok(pieces)
 }
 
-/// Reads what [`encode`] made. The record data are slices of `bytes`.
+/// Decodes the output of [`encode`]. The record data are slices of `bytes`.
 pub fn decode(mut bytes: Bytes) -> Result<Message, WireError> {
     let head_bytes = bytes
         .try_get_u32()
@@ -231,7 +231,7 @@ pub fn decode(mut bytes: Bytes) -> Result<Message, WireError> {
     }
 }
 
-/// Adds a message to those already there. After an error nothing has been added.
+/// Appends an encoded message to `out`, which is unchanged after an error.
 pub fn encode_parts(message: &Message, out: &mut Encoded) -> Result<(), WireError> {
     check(message)?;
     let Encoded { head, data } = out;
@@ -283,7 +283,7 @@ fn put_entry(head: &mut BytesMut, data: &mut Vec<Bytes>, entry: &Entry) {
     head.put_u8(kind);
     head.put_u64(entry.term);
     head.put_u64(entry.index);
-    // Both lengths have been checked.
+    // `check` has verified that both lengths fit in a `u32`.
     head.put_u32(entry.context.len() as u32);
     head.put_u32(entry.data.len() as u32);
     head.put_slice(&entry.context);
@@ -301,7 +301,7 @@ fn put_gap(head: &mut BytesMut, entries: &[Entry]) {
     head.put_u8(GAP);
     head.put_u64(first.term);
     head.put_u64(first.index);
-    // The count has been checked.
+    // `check` has limited the count to `GAP_ENTRIES_MAX`.
     head.put_u32(entries.len() as u32);
     head.put_slice(&first.data);
 }
@@ -340,8 +340,8 @@ fn put_snapshot(head: &mut BytesMut, snapshot: &Snapshot) {
     put_sized(head, &snapshot.data);
 }
 
-/// Takes one message off the front of both parts. The bytes in its entries, context and snapshot
-/// are slices of them.
+/// Decodes one message from the front of `head` and `data`. Its entries, context and snapshot are
+/// slices of those buffers.
 pub fn decode_parts(head: &mut Bytes, data: &mut Bytes) -> Result<Message, WireError> {
     let version = get_u8(head, "version")?;
     if version != VERSION {
@@ -429,7 +429,7 @@ fn get_entry(head: &mut Bytes, data: &mut Bytes) -> Result<Entry, WireError> {
     })
 }
 
-/// Adds the entries of a gap, and returns how many these are.
+/// Decodes a gap, appends its entries to `entries`, and returns their number.
 fn get_gap(
     head: &mut Bytes,
     entries: &mut Vec<Entry>,
@@ -450,7 +450,7 @@ fn get_gap(
     let entry = Entry {
         term,
         context: Bytes::from_static(&[GAP_KIND]),
-        // A copy does not hold on to the whole message.
+        // Copy the data, since a slice would keep the whole message's buffer alive.
         data: Bytes::copy_from_slice(&data),
         ..Entry::default()
     };
@@ -508,8 +508,8 @@ fn get_u8(from: &mut Bytes, what: &'static str) -> Result<u8, WireError> {
     from.try_get_u8().map_err(|_| WireError::Short(what))
 }
 
-/// Reads a count of things that take at least `bytes_min` each, and refuses one for which too few
-/// bytes are left.
+/// Reads the length of a list whose items take at least `bytes_min` each. Fails if too few bytes
+/// remain for that many.
 fn get_count(from: &mut Bytes, bytes_min: usize, what: &'static str) -> Result<usize, WireError> {
     let count = get_varint(from, what)?;
     match usize::try_from(count) {
@@ -525,7 +525,7 @@ fn get_sized(from: &mut Bytes, what: &'static str) -> Result<Bytes, WireError> {
 
 fn take(from: &mut Bytes, length: u64, what: &'static str) -> Result<Bytes, WireError> {
     match usize::try_from(length) {
-        // An empty slice would still hold on to the whole frame.
+        // Do not slice: even an empty slice would keep the whole frame's buffer alive.
         Ok(0) => Ok(Bytes::new()),
         Ok(length) if length <= from.len() => Ok(from.split_to(length)),
         _ => Err(WireError::Short(what)),
@@ -537,7 +537,7 @@ fn put_sized(head: &mut BytesMut, bytes: &[u8]) {
     head.put_slice(bytes);
 }
 
-/// Only the shortest form is valid.
+/// Reads a varint, and refuses one that is not in its shortest form.
 fn get_varint(from: &mut Bytes, what: &'static str) -> Result<u64, WireError> {
     let before = from.len();
     let number = varint::read(|| get_u8(from, what))?;

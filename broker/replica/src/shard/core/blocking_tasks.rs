@@ -5,8 +5,8 @@
 //! shard's thread. Events for a lent (*detached*) partition are queued, and handled in order when
 //! it returns. Readers and other partitions are not blocked.
 //!
-//! A lent partition sends no heartbeats, so it should not wait for a thread. Work that is not
-//! urgent therefore lends one partition at a time.
+//! A lent partition sends no heartbeats, so it should not have to wait for a free thread. Work that
+//! is not urgent therefore lends only one partition at a time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -20,8 +20,8 @@ use crate::replication::hibernation::Reliance;
 use crate::shard::event::{Effect, Event, PartitionId};
 use crate::shard::partition::Partition;
 
-/// While this many partitions are lent, or have rolled in this tick, rolls by age are left to
-/// maintenance. Partitions that were created together reach `segment.ms` together.
+/// Age-based segment rolls are deferred to maintenance while this many partitions are lent, or have
+/// rolled in this tick. Partitions that were created together reach `segment.ms` together.
 const LENT_FOR_AGE_MAX: usize = 2;
 
 /// The most partitions that roll by age in one tick. More would delay the writes of others.
@@ -84,8 +84,8 @@ struct Detached {
     /// The shards whose heartbeats the partition relies on, if it is quiescent.
     relies_on: Vec<Reliance>,
     missed_ticks: usize,
-    /// The queued events. The memory limit of requests and Raft's window bound them, like the
-    /// mailbox.
+    /// The queued events. As in the mailbox, the request memory limit and Raft's in-flight window
+    /// bound their number.
     waiting: Vec<Sequel>,
 }
 
@@ -100,7 +100,7 @@ impl Shard {
             .push(Effect::BlockingTask(BlockingTask { lane, work }));
     }
 
-    /// Handles an event as soon as no blocking task has its partition or its directory.
+    /// Handles an event, or queues it while a blocking task holds its partition or directory.
     pub(super) fn admit(&mut self, event: Event, now_ms: i64) {
         let by_directory = &self.blocking_tasks.by_directory;
         let id = match &event {
@@ -135,7 +135,7 @@ impl Shard {
         self.blocking_tasks.detached.contains_key(&id)
     }
 
-    /// Lends the partition for its next turn, if that turn would block on the disk.
+    /// Lends the partition to a blocking task for its next turn, if that would block on the disk.
     pub(super) fn lend_for_slow_turn(&mut self, id: PartitionId, now_ms: i64) {
         let is_busy = self
             .blocking_tasks
@@ -179,8 +179,8 @@ impl Shard {
                 return;
             };
             blocking_tasks.next_to_maintain = id.0.wrapping_add(1);
-            // Once segments are removed, only the saved state has the membership changes that were
-            // in them.
+            // Skip a partition whose membership is not durable in the saved state yet: maintenance
+            // may remove the segments that hold its membership changes.
             let durable = self.syncs.states_durable;
             let is_unsaved = self
                 .partition(id)
@@ -291,8 +291,8 @@ impl Shard {
         for (&id, detached) in &mut self.blocking_tasks.detached {
             detached.missed_ticks += 1;
             if detached.missed_ticks == ELECTION_TICKS && !detached.relies_on.is_empty() {
-                // The disk may hang. Quiescent members of this replica's group must wake and notice
-                // that.
+                // The disk may be hanging. Change the shard's epoch, so that the group's
+                // hibernating members wake and detect that.
                 self.watch.disavow();
             }
             if detached.missed_ticks <= MISSED_TICKS_MAX && self.awake.contains(id) {

@@ -1,8 +1,9 @@
-//! Shares out the reads for followers that lag.
+//! Schedules the log reads for lagging followers.
 //!
-//! A broker that returns lacks entries of all its partitions. They take turns, one message each,
-//! and together have only a few messages under way to that broker. So the backlog fills neither the
-//! queue that live partitions use, too, nor the other broker's memory. [`Pace`] says how many.
+//! A broker that was down lacks entries of all its partitions. These are served round-robin, one
+//! message each, with only a few messages in flight to that broker in total. So the backlog fills
+//! neither the send queue, which live partitions share, nor the other broker's memory. [`Pace`]
+//! sets the limit.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -14,12 +15,12 @@ use crate::shard::backlogs::Backlogs;
 use crate::shard::event::PartitionId;
 use crate::shard::partition::Partition;
 
-/// A message that is not acknowledged within this many ticks may be lost, and no longer counts.
+/// An unacknowledged message is presumed lost after this many ticks, and leaves the window.
 const PATIENCE_TICKS: u32 = 10;
 
 #[derive(Default)]
 pub(super) struct CatchUp {
-    /// By the Raft id of the other broker.
+    /// The catch-up window for each other broker, keyed by its Raft id.
     windows: BTreeMap<u64, Window>,
     pub load: Load,
 }
@@ -57,7 +58,7 @@ impl CatchUp {
 }
 
 impl Window {
-    /// The next partition, and the size of its message.
+    /// Dequeues the next partition to read, with its message's size limit, if the pace allows.
     fn next(&mut self, now_ms: i64) -> Option<(PartitionId, u64)> {
         let bytes = self
             .pace
@@ -92,7 +93,8 @@ impl Shard {
             if is_urgent {
                 window.pace.hurry();
             }
-            // A broker that returns needs the metadata to know its other partitions.
+            // Urgent reads go first, and so does the metadata log, from which a returning broker
+            // learns its other partitions.
             match (window.wanted.insert(id), is_urgent || is_metadata) {
                 (true, true) => window.queue.push_front(id),
                 (true, false) => window.queue.push_back(id),
@@ -101,7 +103,8 @@ impl Shard {
         }
     }
 
-    /// When a flush will have more to do, even if no event comes before the next tick.
+    /// The time at which the earliest catch-up pause ends, so that a flush is due even without an
+    /// event.
     pub fn next_flush_ms(&self) -> Option<i64> {
         let windows = self.catch_up.windows.values();
         let ends = windows.filter_map(|window| window.pace.pause_end_ms());
@@ -114,7 +117,8 @@ impl Shard {
             while let Some((id, bytes_max)) = window.next(now_ms) {
                 let group = self.partition(id).and_then(Partition::group);
                 let Some(read) = group.and_then(|group| group.read_for(member, bytes_max)) else {
-                    // If the partition is only detached, Raft asks again at its next heartbeat.
+                    // Drop the request. If the partition is only detached, Raft repeats it at its
+                    // next heartbeat.
                     window.wanted.remove(&id);
                     continue;
                 };

@@ -1,8 +1,8 @@
 //! The shard's clock: which partitions it ticks, and which ones hibernate meanwhile.
 //!
-//! Each tick looks only at partitions that are awake, and progress is noted only for those that
-//! were touched since the last time. So the cost of a shard depends on what happens in its
-//! partitions, not on how many it has.
+//! A tick visits only the partitions that are awake, and progress is saved only for those touched
+//! since the last save. So a shard's cost depends on the activity of its partitions, not on their
+//! number.
 
 use std::sync::atomic::Ordering;
 
@@ -12,11 +12,11 @@ use super::{PartitionId, RECOVERY_POINT_INTERVAL_MS, Shard, group_key};
 use crate::replication::hibernation::{Mark, Reliance};
 use crate::replication::{broker_id, raft_id};
 
-/// A tick notes the progress of at most this many partitions. On a shard with more busy ones, each
-/// has its turn less often than once a second.
+/// A tick saves the progress of at most this many partitions. With more busy partitions than this
+/// allows, each is saved less often than once a second.
 const NOTES_PER_TICK_MAX: usize = 64;
 
-/// A set of partition ids, in the order in which they came.
+/// A set of partition ids, in insertion order.
 #[derive(Debug, Default)]
 pub(super) struct IdSet {
     ids: Vec<PartitionId>,
@@ -36,7 +36,7 @@ impl IdSet {
         Some(id)
     }
 
-    /// Takes all out.
+    /// Removes and returns all ids.
     pub fn take(&mut self) -> Vec<PartitionId> {
         self.members.clear();
         std::mem::take(&mut self.ids)
@@ -97,7 +97,7 @@ impl Shard {
         }
     }
 
-    /// Acts on each partition, as soon as it is here.
+    /// Runs `act` for each partition. For a detached one, it runs when the partition returns.
     pub(super) fn for_all(
         &mut self,
         now_ms: i64,
@@ -108,7 +108,7 @@ impl Shard {
         }
     }
 
-    /// Takes replicas out of their groups in which readers have found damage.
+    /// Takes each replica whose readers have found corruption out of its Raft group.
     fn heed_readers(&mut self, now_ms: i64) {
         self.for_all(now_ms, |shard, id| {
             if let Some(partition) = shard.partition(id) {
@@ -120,7 +120,7 @@ impl Shard {
 
     /// Ticks one partition. Returns whether it stays awake.
     pub(super) fn tick_partition(&mut self, id: PartitionId, now_ms: i64) -> bool {
-        // A sync of a suspended log could still fail.
+        // Resume a suspended group only when its log has no pending sync, which could still fail.
         let may_resume = !self.syncs.has_any(id);
         let own = self.watch.own();
         let Some(partition) = self.partition(id) else {
@@ -140,7 +140,7 @@ impl Shard {
         let key = partition.view.key();
         if may_resume
             && let Some(state) = partition.resume(now_ms)
-            // The state may not have been written when the group was suspended.
+            // Save the state again, since that may have failed when the group was suspended.
             && let Err(error) = self.save_now(key, state)
             && let Some(partition) = self.partition(id)
         {
@@ -160,8 +160,8 @@ impl Shard {
         true
     }
 
-    /// If the replica has left its group without a word, changes the shard's epoch. That wakes the
-    /// members that hibernate with this replica.
+    /// Changes the shard's epoch if the replica has stopped without notifying its group. That wakes
+    /// the group's hibernating members.
     pub(super) fn note_end(&mut self, id: PartitionId) {
         if self
             .partition(id)
@@ -172,13 +172,13 @@ impl Shard {
         }
     }
 
-    /// Starts the partition's clock, because something is about to happen there or has happened.
+    /// Wakes the partition from hibernation, if necessary, so that it is ticked again.
     pub(super) fn wake(&mut self, id: PartitionId) {
         self.rouse(id, true);
         self.awake.insert(id);
     }
 
-    /// Like [`Self::wake`], but the group's leader caused it and need not be told.
+    /// Like [`Self::wake`], for a message from the leader, which therefore need not be notified.
     pub(super) fn wake_by_leader(&mut self, id: PartitionId) {
         self.rouse(id, false);
         self.awake.insert(id);
@@ -208,8 +208,8 @@ impl Shard {
         }
     }
 
-    /// Takes a shard heartbeat: a shard of another broker vouches for the groups that hibernate on
-    /// it.
+    /// Handles a heartbeat from another broker's shard. If its epoch has changed, wakes the
+    /// partitions that rely on the old one.
     pub(super) fn shard_heartbeat(&mut self, broker: i32, mark: Mark) {
         let from = raft_id(broker);
         if self.watch.shard_heartbeat(from, mark) {
@@ -219,7 +219,7 @@ impl Shard {
         }
     }
 
-    /// The connection to that broker is lost.
+    /// Wakes and notifies the partitions and witnesses affected by a lost connection to `broker`.
     pub(super) fn disconnected(&mut self, broker: i32, now_ms: i64) {
         let lost = raft_id(broker);
         self.wake_those(|on| on.raft_id == lost);
@@ -228,7 +228,7 @@ impl Shard {
         self.for_all(now_ms, move |shard, id| {
             let leader = shard.partition(id).map(|partition| partition.view.leader());
             if leader == Some(broker) {
-                // The partition's clock must run to bring the election.
+                // Wake the follower, since it must tick to start an election.
                 shard.wake(id);
             }
             if let Some(partition) = shard.partition(id) {
@@ -238,18 +238,19 @@ impl Shard {
         });
     }
 
-    /// Shard heartbeats that are to be sent, with the brokers that they are for.
+    /// Takes the shard heartbeats to send, each with its destination broker.
     pub fn take_shard_heartbeats(&mut self) -> Vec<(i32, Mark)> {
         std::mem::take(&mut self.shard_heartbeats)
     }
 
-    /// How many partitions have a clock that runs.
+    /// The number of partitions that are awake, and so are ticked.
     pub fn awake_count(&self) -> usize {
         self.awake.len()
     }
 
-    /// Notes how far logs are durable and how far groups have committed. So a restart can tell
-    /// damage from a torn tail, and need not learn from a leader what is committed.
+    /// Saves the recovery points and commit indexes of the next partitions in `to_note`. With them,
+    /// a restart can distinguish corruption from a torn tail, and need not learn the commit index
+    /// from a leader.
     fn note_progress(&mut self, now_ms: i64) {
         for _ in 0..NOTES_PER_TICK_MAX {
             let Some(id) = self.to_note.pop_front() else {
@@ -277,8 +278,8 @@ impl Shard {
     }
 }
 
-/// Whether a periodic task is due, which begins its next interval. A deadline that is more than an
-/// interval away is from before the clock was set back.
+/// Whether a periodic task is due. If so, schedules its next run. A deadline more than one interval
+/// away also counts as due, since the clock must have been set back.
 fn take_due(next_ms: &mut i64, interval_ms: i64, now_ms: i64) -> bool {
     let is_due = !(1..=interval_ms).contains(&next_ms.saturating_sub(now_ms));
     if is_due {

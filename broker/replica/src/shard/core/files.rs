@@ -1,5 +1,5 @@
-//! Opens and removes replicas. The shard decides and keeps the saved states; blocking tasks do the
-//! work on the files, which after a crash includes a scan of the active segment.
+//! Opens and removes replicas. The shard makes the decisions and keeps the saved states. Blocking
+//! tasks do the file I/O, which after a crash includes a scan of the active segment.
 
 use std::collections::HashSet;
 use std::io;
@@ -26,7 +26,8 @@ use crate::shard::partition::{Partition, log_config};
 use crate::shard::view::{PartitionKey, PartitionView};
 use crate::space::{Purpose, Space};
 
-/// Held while a partition with namesakes is opened, so that two shards cannot create one directory.
+/// Held while opening a partition whose topic name differs from another only in case, so that two
+/// shards cannot create the same directory.
 static NAMESAKES: Mutex<()> = Mutex::new(());
 
 impl Shard {
@@ -48,14 +49,14 @@ impl Shard {
         let mut saved = saved.unwrap_or_default();
         saved.joins_after = saved.joins_after.max(joins_after);
         if saved.voters.is_empty() {
-            // A replica that joins later learns who has come and gone since, itself included, from
-            // the log or from where it is told to begin. Until then it stands for no election; at
-            // most it votes for others that ask.
+            // Start with the initial voters. A replica that joins later learns the membership
+            // changes since, including its own, from the log or a snapshot. Until then it does not
+            // campaign, and at most votes for others.
             saved.voters = voter_ids(&open.initial_voters, open.founding_witness);
         }
         let id = PartitionId(self.next_id);
         self.next_id += 1;
-        // Messages of the other replicas wait from here on, instead of being lost.
+        // Register the partition as detached, so that Raft messages are queued instead of dropped.
         self.by_key.insert(key, id);
         self.mark_detached(id, open.directory.clone());
         let opening = Opening {
@@ -133,7 +134,7 @@ impl Shard {
         let is_forgotten = self.forget(key, &directory, lives_on);
         let disk = Arc::clone(&self.disk);
         self.blocking_task(Lane::Files, move || {
-            // This comes first, because it keeps the cleaner from making new files.
+            // Drop the partition first, which stops the cleaner from creating new files.
             drop(partition);
             let is_gone = is_forgotten && remove_files(&*disk, &directory, lives_on);
             move |shard: &mut Self, now_ms| {
@@ -150,13 +151,13 @@ impl Shard {
     pub(super) fn remove_leftovers(&mut self, key: PartitionKey, directory: &Path, epoch: u64) {
         let topic_id = streamgauge_process::ids::to_base64(key.topic_id);
         let saved = self.hard_states.get(group_key(key));
-        // The replica may have been moved away because its directory is damaged.
+        // Count a corrupt directory as a leftover: that may be why the replica was moved away.
         let is_left = match Log::topic_id(&*self.disk, directory) {
             Ok(found) => found == Some(topic_id) || saved.is_some_and(SavedState::has_progress),
             Err(error) => matches!(error, StorageError::Corrupt(_)),
         };
-        // A saved state without members means that the removal was interrupted. If it has members,
-        // another replica has come since.
+        // A saved state without voters means that the removal was interrupted. With voters, a new
+        // replica has been created here since.
         let has_come_again = saved.is_some_and(|saved| {
             saved.joins_after > 0 && saved.joins_after >= epoch && !saved.voters.is_empty()
         });
@@ -169,7 +170,7 @@ impl Shard {
         }
     }
 
-    /// Removes what deleted topics have left behind, because the disk or the broker failed.
+    /// Removes the directories of deleted topics that remain after a disk or broker failure.
     pub(super) fn remove_strays(&self, directory: &Path, topics: &HashSet<String>) {
         let names = match self.disk.list(directory) {
             Ok(names) => names,
@@ -213,8 +214,8 @@ impl Shard {
                 self.save_now(key, vote)
             }
             None => {
-                // The topic's id does not come back, so a state that a full disk keeps does no
-                // harm. The next start removes it.
+                // Only log a failure, as on a full disk. Topic ids are never reused, so the stale
+                // state is harmless, and the next start removes it.
                 if let Err(error) = self.hard_states.remove(group_key(key)) {
                     logging::warn!(%error, "a deleted partition's Raft state remains");
                 }
@@ -228,11 +229,11 @@ impl Shard {
     }
 }
 
-/// Returns whether the files are gone. Readers that hold mappings keep what they have.
+/// Removes a replica's files, and returns whether that succeeded. Readers' mappings stay valid.
 fn remove_files(disk: &dyn Disk, directory: &Path, lives_on: Option<u64>) -> bool {
     let removed = match lives_on {
         Some(_) => Log::remove(disk, directory),
-        // The topic's id does not come back, so this removal need not be durable.
+        // Topic ids are never reused, so this removal need not be durable.
         None => disk.remove_dir_all(directory).map_err(StorageError::from),
     };
     if let Err(error) = &removed {
@@ -281,8 +282,8 @@ impl Opening {
         if exists && (was_removed || is_other) {
             self.check_is_leftover(directory)?;
             // The files are from an older topic of the same name, from a creation that a crash
-            // interrupted, or from a replica that was moved away. This one has written nothing
-            // here.
+            // interrupted, or from a replica that was moved away. The new replica has not written
+            // to them.
             logging::warn!(
                 %topic,
                 partition = key.index,
@@ -332,8 +333,8 @@ impl Opening {
         Ok(log)
     }
 
-    /// Fails if the replica has lost its term and vote, unless nobody else votes. They are durable
-    /// before its log has a recovery point.
+    /// Fails if the replica has lost its saved term and vote, unless it is the only voter. They are
+    /// made durable before the log's first recovery point, so a log that has one must have them.
     fn check_has_state(&self, log: &Log, directory: &Path) -> Result<(), StorageError> {
         let was_synced = || Log::recovery_point(&*self.disk, directory).position > 0;
         let is_alone = self.saved.voters == [raft_id(self.settings.broker_id)];
@@ -347,14 +348,15 @@ impl Opening {
         }))
     }
 
-    /// Fails if a new replica would take the last space. It is opened again later.
+    /// Fails if there is too little disk space for a new replica. Opening is retried later.
     fn check_has_space(&self, open: &OpenPartition) -> Result<(), StorageError> {
-        // Without the metadata log, the broker would not start.
+        // The metadata log is exempt, since the broker cannot start without it.
         let Some(space) = self.space.as_ref().filter(|_| open.may_be_removed) else {
             return Ok(());
         };
         if space.is_tight() {
-            // Small files take whole blocks, which the estimate does not count.
+            // Measure the free space again: small files take whole blocks, which the estimate
+            // ignores.
             space.update();
         }
         match space.admits(Purpose::NewReplica, 0) {
@@ -440,7 +442,7 @@ impl Opening {
     }
 }
 
-/// Whether the replica has appended to its log, which a restore may have filled before.
+/// Whether the replica has appended entries to its log, beyond those from a restore.
 fn has_own_entries(log: &Log) -> bool {
     let restored = log.remote().map_or(0, |remote| remote.restored_index);
     log.last_index().0 > restored.max(LogStart::of_new_partition().index.0)

@@ -1,8 +1,8 @@
 //! A shard: the partitions of one thread, as a state machine.
 //!
-//! `handle` takes an event; `flush`, called once the mailbox is drained, lets every touched
-//! partition write, and hands out the work that waits for the disk: [`syncs`] and
-//! [`blocking_tasks`]. The clock is an argument; files are reached through [`Disk`] only.
+//! `handle` processes one event. `flush`, called once the mailbox is drained, lets every touched
+//! partition write, and returns the work that blocks on the disk: [`syncs`] and [`blocking_tasks`].
+//! The time is an argument, and all file access goes through [`Disk`].
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub use blocking_tasks::{BlockingTask, Lane, Sequel};
 use clock::IdSet;
 use streamgauge_process::logging;
 
-/// How often a partition notes how far its log is durable, in milliseconds.
+/// How often a partition saves its recovery point, in milliseconds.
 const RECOVERY_POINT_INTERVAL_MS: i64 = 1_000;
 
 /// The settings of a shard.
@@ -49,22 +49,22 @@ pub struct ShardSettings {
     pub broker_id: i32,
     /// The shard's number on its broker.
     pub number: u32,
-    /// Where the shard keeps the hard states of its groups. The first shard also keeps the
-    /// journal there. The directories of the partitions lie beside this one.
+    /// The directory for the hard states of the shard's groups and, on the first shard, the
+    /// journal. The partitions' directories are its siblings.
     pub directory: PathBuf,
-    /// Milliseconds between two checks for segments that retention lets go.
+    /// Milliseconds between two checks for segments to delete by retention.
     pub retention_check_interval_ms: i64,
     pub producer_expiration_ms: i64,
-    /// Milliseconds between two checks for producers to forget.
+    /// Milliseconds between two checks for expired producers.
     pub producer_expiration_check_interval_ms: i64,
-    /// Determines the election timeouts of the shard's groups and the shard's first epoch. Must be
-    /// a different one after each start.
+    /// The seed for the election timeouts of the shard's groups, and the shard's first epoch. It
+    /// must differ after each start.
     pub seed: u64,
-    /// How many bytes of entries a message to another replica may have.
+    /// The maximum size of the entries in one message to another replica.
     pub message_bytes_max: u64,
-    /// Shared by all shards of the broker.
+    /// The replication throttles, shared by all shards of the broker.
     pub quotas: Arc<ReplicationQuotas>,
-    /// One for all shards of the broker.
+    /// The record of leadership and replica changes, shared by all shards of the broker.
     pub changes: Arc<Changes>,
     pub backlogs: Arc<Backlogs>,
     /// See [`journal::FILE_BYTES`].
@@ -73,7 +73,7 @@ pub struct ShardSettings {
 
 enum Phase {
     Open,
-    /// The shard waits for its effects to end.
+    /// The shard is waiting for its running syncs and blocking tasks to finish.
     Closing(oneshot::Sender<()>),
     Closed,
 }
@@ -81,44 +81,45 @@ enum Phase {
 pub struct Shard {
     settings: ShardSettings,
     disk: Arc<dyn Disk>,
-    /// A partition that is detached for a blocking task is missing here. Use [`Self::ids`] to go
-    /// through them, or a simulation could not be repeated.
+    /// The partitions, except those detached for a blocking task. Iterate with [`Self::ids`], whose
+    /// fixed order keeps simulations reproducible.
     partitions: foldhash::HashMap<PartitionId, Box<Partition>>,
-    /// The id of a deleted partition is not given out again.
+    /// The next partition id. Ids of deleted partitions are not reused.
     next_id: u32,
     by_key: HashMap<PartitionKey, PartitionId>,
     /// Messages for other brokers, in order.
     outbox: Vec<(i32, GroupMessage)>,
-    /// Partitions that have something for Raft to do.
+    /// Partitions that may have Raft work for the next flush.
     active: IdSet,
-    /// Partitions whose clock runs, some of which may have begun to hibernate since the last tick.
+    /// Partitions that are ticked. Some may have begun to hibernate since the last tick.
     awake: IdSet,
-    /// Partitions in which something happened since progress was last noted.
+    /// Partitions with activity since their progress was last saved.
     touched: IdSet,
-    /// Partitions whose progress the next ticks note.
+    /// Partitions whose recovery point and commit index the next ticks will save.
     to_note: VecDeque<PartitionId>,
     watch: Watch,
     witnesses: witnesses::Witnesses,
     /// Shard heartbeats for other brokers.
     shard_heartbeats: Vec<(i32, Mark)>,
     hard_states: HardStates,
-    /// `None` if the disk had trouble at the start. Each log is synced on its own then.
+    /// The shared write-ahead log. `None` after a disk error at startup; each log is then synced
+    /// separately.
     journal: Option<Journal>,
     unrestored: Arc<Unrestored>,
     syncs: syncs::Syncs,
     blocking_tasks: blocking_tasks::BlockingTasks,
     catch_up: catch_up::CatchUp,
     guard: space::SpaceGuard,
-    /// The next flush hands these out.
+    /// The syncs and blocking tasks that the next flush returns.
     effects: Vec<Effect>,
-    /// The number of effects that are handed out and have not ended.
+    /// The number of effects that `flush` has returned and that have not finished.
     running: usize,
     phase: Phase,
-    /// Removed replicas whose files remain. The broker looks at them again when it starts.
+    /// Removed replicas whose files could not be deleted. The next start checks them again.
     left_behind: HashSet<PartitionKey>,
-    /// A sync has failed: nothing that is written from here on can be relied on.
+    /// Set once a sync has failed, after which no write can be assumed durable.
     has_failed: bool,
-    /// Set by a reader that has found damage in one of the logs.
+    /// Set by a reader that has found corruption in one of the logs.
     has_damage: Arc<AtomicBool>,
     next_maintenance_ms: i64,
     next_producer_expiration_ms: i64,
@@ -143,7 +144,7 @@ pub fn open_shards(
     Ok(shards)
 }
 
-/// Replays the last journal, and begins a new one if that has restored all logs.
+/// Replays the previous journal, and creates a new one if the replay has restored all logs.
 fn open_journal(
     settings: &ShardSettings,
     disk: &Arc<dyn Disk>,
@@ -223,7 +224,7 @@ impl Shard {
         })
     }
 
-    /// Takes one event. Call [`Self::flush`] once no more are waiting.
+    /// Handles one event. Call [`Self::flush`] once the mailbox is empty.
     pub fn handle(&mut self, event: Event, now_ms: i64) {
         match (&event, &self.phase) {
             (Event::Synced { .. } | Event::Done(_), _) => self.running -= 1,
@@ -263,7 +264,7 @@ impl Shard {
                 let guard = self
                     .partition(partition)
                     .and_then(|partition| partition.begin_verification(&wanted, now_ms));
-                // Whoever asked may have gone away.
+                // The requester may have stopped waiting.
                 let _ = reply.send(guard);
             }
             Event::Validate {
@@ -439,7 +440,7 @@ impl Shard {
         }
     }
 
-    /// Drives the active partitions, and hands out the effects that can begin.
+    /// Drives the active partitions, and returns the syncs and blocking tasks to start.
     #[must_use]
     pub fn flush(&mut self, now_ms: i64) -> Vec<Effect> {
         loop {
@@ -448,7 +449,7 @@ impl Shard {
                 self.note_wanted(id);
                 self.note_end(id);
             }
-            // A turn that has left nothing to sync is settled at once, and goes on.
+            // A turn with nothing to sync completes here, which may activate its partition again.
             self.begin_syncs(now_ms);
             if self.active.len() == 0 {
                 break;
@@ -490,7 +491,7 @@ impl Shard {
         }
     }
 
-    /// Saves, sends and syncs what a turn has left.
+    /// Finishes a partition's turn: saves its state, queues its messages and schedules its sync.
     fn end_turn(&mut self, id: PartitionId, mut turn: Turn, now_ms: i64) {
         let Some(partition) = self.partition(id) else {
             return;
@@ -499,14 +500,15 @@ impl Shard {
         let key = partition.view.key();
         let has_deleted_segments = partition.take_deleted_segments(now_ms);
         if has_deleted_segments {
-            // A job's log can turn over many times between two retention checks.
+            // Run retention soon: a job's log can be rewritten many times between two periodic
+            // checks.
             self.blocking_tasks.to_maintain.insert(id);
         }
         if let Some(state) = turn.state
             && let Err(error) = self.save_soon(id, key, state, turn.has_new_members)
         {
-            // A vote that could not be written must not be given. So the group is suspended, and
-            // with it the messages that wait for the sync.
+            // A vote that could not be saved must not be sent. So suspend the group, along with the
+            // messages that wait for the sync.
             if let Some(partition) = self.partition(id) {
                 partition.state_not_saved(&error, now_ms);
             }
@@ -526,7 +528,7 @@ impl Shard {
         self.outbox.extend(addressed);
     }
 
-    /// The messages that are to be sent, in order, with the brokers that they are for.
+    /// Takes the messages to send, in order, each with its destination broker.
     pub fn take_outbox(&mut self) -> Vec<(i32, GroupMessage)> {
         std::mem::take(&mut self.outbox)
     }
@@ -537,7 +539,7 @@ impl Shard {
                 self.step_witness(group, &message);
                 continue;
             }
-            // The partition is not here yet, or no longer: the sender tries again.
+            // Drop a message for a partition that is not on this shard. The sender retries.
             let Some(id) = self.by_key.get(&group).copied() else {
                 continue;
             };
@@ -545,8 +547,8 @@ impl Shard {
                 continue;
             }
             if let Some(mark) = Mark::of(&message) {
-                // The mark is as good as a shard heartbeat. The other shard sends no shard
-                // heartbeats to a broker with which none of its groups has hibernated yet.
+                // Count the mark as a shard heartbeat. The other shard sends none to this broker
+                // until one of their common groups has hibernated.
                 self.shard_heartbeat(broker_id(message.from), mark);
             }
             self.when_here(id, now_ms, move |shard, _| {
@@ -573,7 +575,7 @@ impl Shard {
         self.note_end(id);
     }
 
-    /// The Raft ids of the voters as a replica knows them; none if the replica does not run.
+    /// The Raft ids of the voters according to the local replica; empty if it is not running.
     pub fn voters(&self, id: PartitionId) -> Vec<u64> {
         let partition = self.partitions.get(&id);
         let state = partition.and_then(|partition| partition.saved_state());
@@ -582,7 +584,7 @@ impl Shard {
         })
     }
 
-    /// Marks the logs clean.
+    /// Closes all logs, marking them as cleanly shut down, and replies to the close request.
     fn close(&mut self) {
         for id in self.ids() {
             if let Some(partition) = self.partition(id)
@@ -604,7 +606,7 @@ impl Shard {
         self.partitions.get_mut(&id).map(Box::as_mut)
     }
 
-    /// The ids of all partitions in order, also of those that are detached.
+    /// The sorted ids of all partitions, including detached ones.
     fn ids(&self) -> Vec<PartitionId> {
         let mut ids: Vec<_> = self
             .partitions

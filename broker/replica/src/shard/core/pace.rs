@@ -1,34 +1,35 @@
-//! Decides how much of a backlog may be under way to another broker.
+//! Flow control for catch-up replication: how much backlog may be in flight to another broker.
 //!
-//! A live write waits behind all of it: in the connection, and on the other broker's disk. So while
-//! producers write, the backlog goes in small messages, one at a time. That is still fast where the
-//! round trip is short. The window widens only as far as it must to gain on the producers.
+//! A live write queues behind the in-flight backlog, both in the connection and on the other
+//! broker's disk. So while producers write, the backlog is sent in small messages, one at a time.
+//! That is still fast if the round trip is short. The window grows only as far as needed to outpace
+//! the producers.
 //!
 //! Even one message at a time keeps a thread and the disk busy. So shards that send to the same
-//! broker pause between their messages, and together take about as much as one would alone. Each
-//! of them still sends at least one message in a tick.
+//! broker pause between messages, and together cause about the load of a single shard. Each still
+//! sends at least one message per tick.
 
 use crate::shard::backlogs::Share;
 
-/// A full message has so many parts. A part is the narrowest window. A smaller message counts as a
-/// part too, since it costs the follower a sync.
+/// The number of parts in a full-size message. Windows are measured in parts, and the smallest is
+/// one part. A smaller message counts as a whole part, since it costs the follower a sync.
 const MESSAGE_PARTS: u64 = 8;
 
 const WINDOW_PARTS_MAX: u64 = 4 * MESSAGE_PARTS;
 
 const TICKS_PER_SECOND: u64 = 10;
 
-/// Beyond its least rate, the backlog is to move so many times faster than producers write.
+/// The target catch-up rate is the minimum rate plus this multiple of the producers' rate.
 const LEAD: u64 = 4;
 
-/// Producers count as gone after so many ticks without an append.
+/// A shard counts as having no producers after this many ticks without an append.
 const QUIET_TICKS: u32 = 10;
 
 /// The rate at which producers write to a shard.
 #[derive(Default)]
 pub(super) struct Load {
     bytes_in_tick: u64,
-    /// The average of the last few ticks.
+    /// A moving average of the bytes appended per tick.
     bytes_per_tick: u64,
     ticks_to_quiet: u32,
 }
@@ -54,7 +55,7 @@ pub(super) struct Pace {
     part_bytes: u64,
     window_parts: u64,
     parts_in_tick: u64,
-    /// The pause after a message, in round trips. Only the narrowest window has pauses.
+    /// The pause after a message, in round trips. Pauses apply only at the smallest window size.
     pause_factor: u64,
     rhythm: Rhythm,
 }
@@ -77,15 +78,15 @@ impl Pace {
         }
     }
 
-    /// The size of the next message, if it fits beside those that are being read and those of these
-    /// sizes.
+    /// The size limit of the next message; `None` if the window is full. `reading` is the number of
+    /// messages being read, and `sent` yields the sizes of the unacknowledged ones.
     pub fn room(&self, reading: u64, sent: impl Iterator<Item = u64>) -> Option<u64> {
         let message = self.window_parts.min(MESSAGE_PARTS);
         let sent: u64 = sent.map(|bytes| self.parts(bytes)).sum();
         (sent + (reading + 1) * message <= self.window_parts).then_some(message * self.part_bytes)
     }
 
-    /// Whether the next message, for which there is room, may be read now.
+    /// Whether the read of the next message may start now. If not, starts or continues a pause.
     pub fn may_begin(&mut self, now_ms: i64) -> bool {
         let from_ms = match self.rhythm {
             Rhythm::Free => now_ms,
@@ -108,13 +109,14 @@ impl Pace {
 
     pub fn note_sent(&mut self, bytes: u64) {
         self.parts_in_tick += self.parts(bytes);
-        // A small message is like a live write. After a restart, thousands of partitions need one.
+        // Do not pause after a small message, which costs no more than a live write. After a
+        // restart, thousands of partitions need one.
         if bytes < self.part_bytes / 4 {
             self.rhythm = Rhythm::Free;
         }
     }
 
-    /// Opens the window, because producers wait for the backlog itself.
+    /// Opens the window fully and ends all pauses, as when producers are waiting for the catch-up.
     pub fn hurry(&mut self) {
         self.window_parts = WINDOW_PARTS_MAX;
         self.pause_factor = 0;

@@ -1,19 +1,20 @@
-//! A shard on a disk that is short of [space](crate::space).
+//! How a shard reacts to low disk [space](crate::space).
 
 use std::sync::Arc;
 
 use super::Shard;
 use crate::space::{Level, Space};
 
-/// How often retention runs while the floor is near.
+/// How often retention runs while the free space is close to the floor.
 const TIGHT_RETENTION_INTERVAL_MS: u64 = 1_000;
-/// It goes on for so long afterwards, or the first shard to free some space would stop the others.
+/// How long the frequent retention continues after space has recovered. Otherwise the first shard
+/// to free some space would stop it on the others.
 const TIGHT_RETENTION_LINGER_MS: u64 = 60_000;
 
 #[derive(Default)]
 pub(super) struct SpaceGuard {
     pub space: Option<Arc<Space>>,
-    /// The level at the last tick.
+    /// The disk space level at the last tick.
     seen: Level,
     tight_at_ms: Option<i64>,
     freed_at_ms: i64,
@@ -30,8 +31,8 @@ impl SpaceGuard {
 }
 
 impl Shard {
-    /// Keeps the shard's partitions above the floor of `space`. The shard must have been opened on
-    /// [`Space::disk`], and have no partitions yet.
+    /// Makes the shard's partitions keep the free space above the floor of `space`. The shard must
+    /// have been opened on [`Space::disk`], and have no partitions yet.
     pub fn guard_space(&mut self, space: Arc<Space>) {
         self.guard.space = Some(space);
     }
@@ -43,7 +44,8 @@ impl Shard {
         space.tick(now_ms);
         let level = space.level();
         if std::mem::replace(&mut self.guard.seen, level) != level {
-            // Leaders may have to hand over, and followers report the level in their responses.
+            // Wake all partitions: leaders may have to transfer their leadership, and followers
+            // must report the new level in their responses.
             self.for_all(now_ms, move |shard, id| {
                 if shard.partition(id).is_some() {
                     shard.wake(id);

@@ -1,9 +1,9 @@
-//! Makes writes durable. Each partition goes on after its own sync.
+//! Makes writes durable. Each partition waits only for its own sync.
 //!
-//! At most one sync of a log is under way. Appends that come meanwhile share the next one, so
-//! batching grows with load and an idle partition answers at once. The saved states of all groups
+//! A log has at most one sync in progress. Appends that arrive meanwhile share the next one, so
+//! batching grows with load and an idle partition responds at once. The saved states of all groups
 //! are in one file, which is synced in the same way. A partition waits for that file only if its
-//! own term, vote or members have changed.
+//! own term, vote or membership has changed.
 //!
 //! Small appends go through the broker's [journal](streamgauge_storage::journal), which has one
 //! sync for all partitions. Large ones sync their own segment.
@@ -21,15 +21,15 @@ use crate::shard::event::{Effect, PartitionId, SyncOf};
 use crate::shard::partition::ReadyToken;
 use crate::shard::view::PartitionKey;
 
-/// A shard queues blocks also while the journal syncs, or its appends would miss the next sync.
-/// Beyond so many, they are gathered into one.
+/// The most journal blocks that a shard has in flight. It queues blocks even during a journal sync,
+/// or its appends would miss the next one. At the limit, further appends wait and share one block.
 const JOURNAL_BLOCKS_MAX: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Syncs {
     /// The next sync of each partition that needs one.
     gathered: BTreeMap<PartitionId, (Option<SyncTicket>, Owed)>,
-    /// Partitions whose next sync may be free to begin.
+    /// Partitions whose next sync may be able to start.
     due: IdSet,
     under_way: BTreeMap<PartitionId, Owed>,
     /// Partitions in `under_way` whose appends the journal is writing, by block. Blocks become
@@ -37,39 +37,40 @@ pub(super) struct Syncs {
     in_journal: VecDeque<Vec<PartitionId>>,
     /// Partitions in `gathered` that wait for the journal's next block.
     awaiting_journal: IdSet,
-    /// Partitions in `under_way` whose logs are synced, but not their states.
+    /// Partitions in `under_way` whose logs are synced, but whose saved states are not yet.
     awaiting_states: Vec<PartitionId>,
-    /// Writes of states are numbered: the last one, the last durable one, and the last one that the
-    /// sync under way covers.
+    /// The sequence number of the last write of a saved state. `states_durable` is the last durable
+    /// one, and `states_syncing` the last that the running sync covers.
     states_written: u64,
     pub states_durable: u64,
     states_syncing: Option<u64>,
 }
 
-/// The news for a partition at the end of a sync.
+/// What to report to a partition when its sync completes.
 #[derive(Default)]
 struct Owed {
-    /// The last `Ready`, which stands for the earlier ones.
+    /// The last `Ready` that the sync covers, which implies all earlier ones.
     ready: Option<ReadyToken>,
     scope: Option<SyncScope>,
-    /// The write of the group's state that must be durable, too.
+    /// The number of the state write that must be durable before the sync counts as complete.
     state_number: u64,
     is_deleted: bool,
 }
 
 impl Syncs {
-    /// Whether a sync of the partition has yet to end.
+    /// Whether the partition has a queued or running sync.
     pub fn has_any(&self, id: PartitionId) -> bool {
         self.under_way.contains_key(&id) || self.gathered.contains_key(&id)
     }
 
-    /// Numbers a write of a state. It is durable once `states_durable` has reached that number.
+    /// Returns the sequence number for a state write, which is durable once `states_durable`
+    /// reaches it.
     pub fn count_state(&mut self) -> u64 {
         self.states_written += 1;
         self.states_written
     }
 
-    /// The partition's files are about to be removed.
+    /// Drops the queued sync of a partition that is being deleted, and marks its running one.
     pub fn abandon(&mut self, id: PartitionId) {
         self.gathered.remove(&id);
         if let Some(owed) = self.under_way.get_mut(&id) {
@@ -195,7 +196,7 @@ impl Shard {
         }
     }
 
-    /// Whether a sync has only missed the directory of a partition that was deleted meanwhile.
+    /// Whether a sync failed only because its partition's directory was deleted meanwhile.
     fn comes_of_deletion(&self, of: SyncOf, error: &StorageError) -> bool {
         let (SyncOf::Log(id), StorageError::Io { source, .. }) = (of, error) else {
             return false;
@@ -204,7 +205,8 @@ impl Shard {
         source.kind() == ErrorKind::NotFound && owed.is_some_and(|owed| owed.is_deleted)
     }
 
-    /// Lets a partition whose log is synced go on, once its state is durable, too.
+    /// Reports a completed log sync to its partition, or defers that until its state is durable
+    /// too.
     fn settle(&mut self, id: PartitionId, now_ms: i64) {
         let syncs = &mut self.syncs;
         let Some(owed) = syncs.under_way.remove(&id) else {
@@ -232,7 +234,8 @@ impl Shard {
         });
     }
 
-    /// Writes a group's state. The group's later syncs end only when the state is durable.
+    /// Writes a group's state without syncing it. The group's later syncs complete only once it is
+    /// durable.
     pub(super) fn save_soon(
         &mut self,
         id: PartitionId,
@@ -251,7 +254,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Makes a group's state durable before anything else happens.
+    /// Writes and syncs a group's state, blocking the shard's thread.
     pub(super) fn save_now(
         &mut self,
         key: PartitionKey,
@@ -287,8 +290,8 @@ impl Shard {
         self.save_now(key, state)
     }
 
-    /// A sync failed. Which pages reached the disk is unknown, and the kernel may have marked them
-    /// clean: a second sync that succeeds would prove nothing.
+    /// Fails all partitions of the shard after a failed sync. It is unknown which pages reached the
+    /// disk, and the kernel may have marked them clean, so a successful retry would prove nothing.
     fn fail_all(&mut self, reason: &str) {
         self.has_failed = true;
         self.journal.iter().for_each(Journal::retire);

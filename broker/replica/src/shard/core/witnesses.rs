@@ -1,9 +1,9 @@
 //! The witnesses that a shard keeps for partitions on other brokers; see
 //! [`crate::replication::witness`].
 //!
-//! A witness begins with the first message for it and ends with its topic. It has no files of its
-//! own and no clock: it is one record among the shard's hard states. The end of a topic also
-//! removes the other states that no replica here owns, such as the vote of one that has moved away.
+//! A witness is created by the first message for it and removed with its topic. It has no files or
+//! timers of its own: it is one record among the shard's hard states. Deleting a topic also removes
+//! the other states that no local replica owns, such as the vote of one that has moved away.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -18,19 +18,20 @@ use crate::replication::witness::{Testimony, Witness};
 use crate::shard::event::WitnessEvent;
 use crate::shard::view::PartitionKey;
 
-/// At most this many answers wait for the disk. Further messages are dropped, and sent again.
+/// The most responses that may wait for a sync. Further messages are dropped, and resent.
 const HELD_BACK_MAX: usize = 64 * 1024;
 
 #[derive(Default)]
 pub(super) struct Witnesses {
-    /// All topics of the cluster, with the witnesses that have been asked since the start.
+    /// All topics of the cluster, each with the witnesses that have received a message since
+    /// startup.
     topics: HashMap<Uuid, BTreeMap<i32, Witness>>,
-    /// Answers that leave once the write of a state with that number is durable.
+    /// Responses that are sent once the state write with that sequence number is durable.
     held_back: VecDeque<(u64, PartitionKey, Message)>,
-    /// The number of the last write of a testimony.
+    /// The sequence number of the last write of a witness's state.
     state_number: u64,
     ticks: u64,
-    /// The last attempt to save a testimony has failed, and the log says so.
+    /// Whether the last write of a witness's state failed, so that the error is logged only once.
     is_failing: bool,
 }
 
@@ -39,7 +40,7 @@ impl Witnesses {
         self.ticks += 1;
     }
 
-    /// The connection to the broker of that replica is lost.
+    /// Notifies all witnesses that the connection to that replica's broker is lost.
     pub fn lost(&mut self, raft_id: u64) {
         for witness in self.topics.values_mut().flat_map(BTreeMap::values_mut) {
             witness.lost(raft_id);
@@ -78,13 +79,13 @@ impl Shard {
         }
     }
 
-    /// Takes a message for a witness.
+    /// Processes a message for a witness, and queues the response until its state is durable.
     pub(super) fn step_witness(&mut self, group: PartitionKey, message: &Message) {
         let all = &mut self.witnesses;
         if self.has_failed || all.held_back.len() >= HELD_BACK_MAX || group.index < 0 {
             return;
         }
-        // The topic is not known here yet, or has been deleted with all that its witnesses said.
+        // Drop the message if the topic is not known here yet, or was deleted with its witnesses.
         let Some(of_topic) = all.topics.get_mut(&group.topic_id) else {
             return;
         };
@@ -109,7 +110,7 @@ impl Shard {
             .extend(answer.map(|it| (all.state_number, group, it)));
     }
 
-    /// Sends the answers whose testimonies are durable.
+    /// Sends the queued responses whose witness state is durable.
     pub(super) fn release_testimonies(&mut self) {
         if self.has_failed {
             self.witnesses.held_back.clear();
@@ -121,8 +122,8 @@ impl Shard {
         }
     }
 
-    /// Whether no replica here owns this state; an owner removes its state itself. Such a state is
-    /// a testimony, the vote of a replica that has moved away, or that of a replica whose topic was
+    /// Whether no local replica owns this saved state; an owner removes its own. An unowned state
+    /// belongs to a witness, to a replica that has moved away, or to a replica whose topic was
     /// deleted while the broker was down.
     fn is_without_replica(&self, key: GroupKey) -> bool {
         let (topic_id, index) = (Uuid::from_bytes(key.topic_id), key.partition);

@@ -1,4 +1,4 @@
-//! Appends: what is checked before a batch is proposed, and when its producer is answered.
+//! Appends: the checks before a batch is proposed, and when its producer gets a response.
 
 use std::collections::VecDeque;
 
@@ -19,8 +19,8 @@ use crate::shard::event::{Acks, Append, AppendError, Appended};
 use crate::shard::mirror::read_only;
 
 impl Partition {
-    /// Takes one batch, gives it its offset and epoch, and proposes it. The answer comes at once if
-    /// the batch is refused or a duplicate of a committed one; else it comes when `acks` says.
+    /// Assigns a batch its offset and epoch, and proposes it. Replies at once if the batch is
+    /// refused or duplicates a committed one, and otherwise as `acks` requires.
     pub fn append(&mut self, append: Append, now_ms: i64) {
         let Append {
             batch,
@@ -38,7 +38,7 @@ impl Partition {
         }
         let end_before = self.next_offset;
         let claimed = self.claim_space(&batch, acks, origin);
-        // Sending an answer fails only if the client has gone away, which does not matter.
+        // Failures to send a reply are ignored: they only mean that the client has disconnected.
         match claimed.and_then(|()| self.propose(batch, acks, (origin, guard), now_ms)) {
             Err(error) => {
                 if matches!(
@@ -55,7 +55,8 @@ impl Partition {
             Ok(Proposed::Done(appended)) => drop(reply.send(Ok(appended))),
             Ok(Proposed::AtCommit { index, appended }) => {
                 if self.next_offset > end_before {
-                    // The batch is no duplicate of one that is in the log already.
+                    // Keep the request's resources only for a new batch; a duplicate is not
+                    // written.
                     self.held.extend(held);
                 }
                 let id = self.raft_id;
@@ -73,7 +74,8 @@ impl Partition {
                         appended,
                         deadline_ms: match acks {
                             Acks::All => now_ms.saturating_add(wait_ms_max),
-                            // Kafka ignores this request's timeout, so clients may send 0.
+                            // Kafka ignores the request timeout unless `acks=all`, so clients may
+                            // send 0.
                             Acks::None | Acks::Leader => i64::MAX,
                         },
                         reply,
@@ -93,9 +95,9 @@ impl Partition {
         let Life::Running(group) = &mut self.life else {
             return Err(AppendError::Storage(EARLIER_FAILURE.to_owned()));
         };
-        // Refuse during a handover before the producer is checked. If it has sent several batches,
-        // the first would be refused for the handover and the next for the gap that this left. A
-        // client that hears of a gap may begin a new epoch, in which duplicates are not known.
+        // Check for a leadership transfer before the producer's sequence. Otherwise, of several
+        // batches in flight, the first would be refused for the transfer and the next as out of
+        // order. The client might then start a new epoch, in which duplicates are not detected.
         if !self.leads || !group.may_serve() || group.is_handing_over() {
             return Err(AppendError::NotLeader);
         }
@@ -132,7 +134,8 @@ impl Partition {
         match (&self.config.mirror_link, origin) {
             (Some(_), AppendOrigin::Mirror) if header.base_offset == base_offset => {}
             (_, AppendOrigin::Mirror) => return Err(AppendError::PredecessorRefused),
-            // The transaction has no records here, and its marker must not take an offset.
+            // Acknowledge a marker on a mirror without writing it: its transaction has no records
+            // here, and it must not take an offset.
             (Some(_), AppendOrigin::Marker { .. }) => {
                 return Ok(Proposed::Done(placed(base_offset, base_offset - 1)));
             }
@@ -206,13 +209,13 @@ impl Partition {
             || group.in_sync_count() < replicas_wanted(&self.config, group)
     }
 
-    /// The offset after all that has been written or proposed here.
+    /// The log end offset, including proposed batches that are not written yet.
     fn log_end(&self) -> i64 {
         let written = self.log().map_or(0, Log::next_offset);
         written.max(self.next_offset)
     }
 
-    /// See [`crate::shard::event::Event::BeginVerification`].
+    /// Begins a transaction's verification; see [`crate::shard::event::Event::BeginVerification`].
     pub fn begin_verification(
         &mut self,
         wanted: &Verification,
@@ -225,7 +228,7 @@ impl Partition {
         self.verifications.begin(wanted, tip, now_ms)
     }
 
-    /// See [`crate::shard::event::Event::Validate`].
+    /// Checks whether an append would be refused; see [`crate::shard::event::Event::Validate`].
     pub fn validate(
         &self,
         batch: &ProducerBatch,
@@ -241,7 +244,7 @@ impl Partition {
         }
     }
 
-    /// Answers the appends that are committed and held by as many replicas as the topic wants.
+    /// Acknowledges the pending appends that are committed and on as many replicas as they require.
     pub(super) fn answer_held(&mut self) {
         let Life::Running(group) = &self.life else {
             return;
@@ -264,8 +267,8 @@ impl Partition {
         }
     }
 
-    /// Answers appends with an error if they have waited as long as their clients allow, or if they
-    /// are committed but too few replicas are in sync now. What is written stays written.
+    /// Fails the pending appends that have timed out, or that are committed while too few replicas
+    /// are in sync. Their batches stay in the log.
     pub(super) fn refuse_overdue(&mut self, now_ms: i64) {
         let Life::Running(group) = &self.life else {
             return;
@@ -319,8 +322,8 @@ fn marker_of(
     }
 }
 
-/// Checks that a transactional batch belongs to a transaction that is open here, or that the
-/// coordinator has said to be open (KIP-890).
+/// Checks that a transactional batch belongs to a transaction that is open in this partition, or
+/// that the coordinator has verified (KIP-890).
 fn check_verified(
     batch: &ProducerBatch,
     origin: AppendOrigin,
@@ -370,8 +373,8 @@ impl From<GroupError> for AppendError {
     }
 }
 
-/// How many replicas must be in sync, and hold a batch, for `acks=all`: `min.insync.replicas`, but
-/// no more than there are.
+/// The number of replicas that must be in sync and hold a batch for `acks=all`:
+/// `min.insync.replicas`, capped at the number of voting replicas.
 pub(super) fn replicas_wanted(config: &TopicConfig, group: &RaftGroup) -> usize {
     usize::try_from(config.min_insync_replicas)
         .unwrap_or(1)

@@ -1,18 +1,18 @@
-//! The times at which a partition stores its records. They never go back.
+//! The append times of a partition's records, which never decrease.
 //!
-//! On a topic with `message.timestamp.type=LogAppendTime`, each batch gets the leader's clock. Two
-//! things are promised about these times:
+//! On a topic with `message.timestamp.type=LogAppendTime`, each batch is stamped with the leader's
+//! clock. There are two guarantees about these times:
 //!
 //! - No batch has an earlier time than the one before it.
 //! - After a [`TimeBound`], every further batch has a later time than the bound's.
 //!
-//! Both promises are kept by every later leader, also if its clock is behind or has been set back,
-//! because they lie in the log: a bound is an entry without records, and a new leader goes on from
-//! the last time in the log. A leader that has been deposed without knowing it cannot commit such
-//! an entry, and so promises nothing.
+//! Every later leader keeps both guarantees, even if its clock is behind or was set back, because
+//! they are stored in the log: a bound is an entry without records, and a new leader continues from
+//! the last time in the log. A stale leader cannot commit such an entry, and so cannot issue a
+//! bound.
 //!
-//! Before segments are removed, the last time is kept beside the log. A replica that is told where
-//! to begin gets that time, too.
+//! Before segments are removed, the last append time is saved beside the log. It is also sent with
+//! Raft snapshots.
 
 use std::collections::VecDeque;
 
@@ -28,35 +28,35 @@ use crate::replication::group::GroupError;
 use crate::replication::log_storage::logged_time;
 use crate::shard::event::{TimeBound, TimeBoundError};
 
-/// A clock that was wrong once must not rule a partition's times for ever. If they are further
-/// ahead of the clock than this, they go back to it.
+/// Append times that are further ahead of the clock than this are reset to the clock, so that a
+/// clock that was once wrong does not affect the partition for ever.
 const AHEAD_MS_MAX: i64 = 3_600_000;
 
-/// Entries without records and time that may lie behind the last one with a time. There are a few
-/// after each change of the leader or the members.
+/// How many entries to search backwards for the last append time. Each change of leader or
+/// membership adds a few entries that have no time.
 const ENTRIES_SEARCHED_MAX: usize = 100;
 
 pub type BoundReply = oneshot::Sender<Result<TimeBound, TimeBoundError>>;
 
-/// The times that a leader gives out in its term.
+/// The append times and time bounds that a leader issues in its term.
 #[derive(Default)]
 pub struct AppendTimes {
-    /// The least time that the next batch may have. `None` until the log has been asked.
+    /// The earliest time that the next batch may have. `None` until it has been read from the log.
     least_ms: Option<i64>,
     /// The last bound that is committed.
     bound: Option<TimeBound>,
-    /// Bounds that are answered at their commit.
+    /// Proposed bounds, each with the entry whose commit its reply waits for.
     pending: VecDeque<(RaftIndex, TimeBound, BoundReply)>,
 }
 
 impl AppendTimes {
-    /// Begins a leader's term.
+    /// Resets the state at the start of a leader's term.
     pub fn begin_term(&mut self) {
         self.least_ms = None;
         self.bound = None;
     }
 
-    /// The time for what is appended now.
+    /// Returns the append time for the next entry.
     pub fn next(&mut self, log: &Log, now_ms: i64) -> i64 {
         let least_ms = self
             .least_ms
@@ -64,7 +64,7 @@ impl AppendTimes {
             .unwrap_or(i64::MIN);
         let next_ms = not_before(least_ms, now_ms);
         if next_ms < least_ms {
-            // The next batch breaks the last bound.
+            // The time was reset to the clock, which invalidates the cached bound.
             self.bound = None;
         }
         self.least_ms = Some(next_ms);
@@ -85,7 +85,7 @@ impl AppendTimes {
         while let Some((_, bound, reply)) =
             self.pending.pop_front_if(|(index, ..)| *index <= committed)
         {
-            // The times may have gone back to the clock since the bound was proposed.
+            // Cache the bound only if the append time has not been reset since it was proposed.
             let is_kept = self.least_ms > Some(bound.time_ms);
             self.bound = is_kept.then_some(bound);
             drop(reply.send(Ok(bound)));
@@ -128,8 +128,8 @@ pub(super) fn last_time(log: &Log, up_to: RaftIndex) -> Option<i64> {
 }
 
 impl Partition {
-    /// Answers with a bound of at least `wanted_ms` if the clock is past that, otherwise with the
-    /// clock's. The answer comes once the bound is committed.
+    /// Replies with a time bound once it is committed. The bound is at least `wanted_ms` if the
+    /// clock is past that, and otherwise follows the clock.
     pub fn bound_time(&mut self, wanted_ms: i64, now_ms: i64, reply: BoundReply) {
         let checked = self.check_reserve().map_err(TimeBoundError::LowDisk);
         match checked.and_then(|()| self.propose_bound(wanted_ms, now_ms)) {
@@ -150,7 +150,7 @@ impl Partition {
         if self.config.message_timestamp_type != TimestampType::LogAppendTime {
             return Err(TimeBoundError::NoAppendTimes);
         }
-        // Several jobs ask about the same end of a window.
+        // Reuse the committed bound, since several jobs may request the same window end.
         if let Some(known) = self.append_times.bound
             && known.time_ms >= wanted_ms
         {

@@ -1,5 +1,5 @@
-//! The shard's part in the compaction of a log: it says what is committed, and takes in the
-//! finished segments. `cleaner` does the work.
+//! The shard's part in log compaction: it supplies the committed bounds, and swaps in the finished
+//! segments. `cleaner` does the work.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ impl Partition {
         if let Some(log) = self.log_mut()
             && let Err(error) = log.note_compaction(up_to)
         {
-            // The next compaction reads more than it needs.
+            // Only log the error: at worst, the next compaction reads more than it needs.
             logging::warn!(%topic, %error, "how far the log is compacted could not be noted");
         }
     }

@@ -1,8 +1,8 @@
 //! Handles a replica with a corrupt batch or an unreadable sector.
 //!
-//! Such a replica still knows the index and term of each entry, so its votes and acknowledgements
-//! hold, and the group may need them to rebuild another replica. It therefore stays a voter and
-//! only avoids leading. `cluster/damage` has it replaced once the others can do without it.
+//! Such a replica still has the index and term of each entry, so its votes and acknowledgements are
+//! valid, and the group may need them to rebuild another replica. It therefore stays a voter and
+//! only avoids leading. `cluster/damage` has it replaced once the group no longer needs it.
 
 use streamgauge_process::logging;
 use streamgauge_storage::{RaftIndex, StorageError};
@@ -10,8 +10,8 @@ use streamgauge_storage::{RaftIndex, StorageError};
 use super::{Life, Partition};
 use crate::replication::group::{ELECTION_TICKS, GroupError, RaftGroup};
 
-/// The pause between attempts to give up the leadership doubles within these bounds, since the
-/// successor may be damaged too, and hand it back.
+/// The bounds of the exponential backoff between attempts to give up the leadership. The successor
+/// may be corrupt too, and transfer it back.
 const PAUSE_TICKS_MIN: usize = 2 * ELECTION_TICKS;
 const PAUSE_TICKS_MAX: usize = 60 * ELECTION_TICKS;
 
@@ -24,14 +24,14 @@ pub(super) struct Damage {
 }
 
 impl Partition {
-    /// Takes the damage that a reader has found in the log, if any.
+    /// Marks the replica as corrupt if a reader has found corruption in its log.
     pub fn heed_readers(&mut self) {
         if let Some(damage) = self.log().and_then(|log| log.take_damage()) {
             self.take_damage(StorageError::Corrupt(damage));
         }
     }
 
-    /// Notes damage, whoever has found it.
+    /// Marks the replica as corrupt, so that it avoids leading.
     pub fn take_damage(&mut self, damage: StorageError) {
         if self.damage.is_some() {
             return;
@@ -51,7 +51,8 @@ impl Partition {
         self.view.publish_damaged();
     }
 
-    /// To be called at each tick.
+    /// Checks for corruption found by Raft's reads, and has a corrupt leader step aside. Call it at
+    /// each tick.
     pub(super) fn heed_damage(&mut self) {
         if let Some(damage) = self.group().and_then(|group| group.take_damage()) {
             self.take_damage(damage);
@@ -61,7 +62,8 @@ impl Partition {
         }
     }
 
-    /// Takes a replica out of its group at once that has lost entries, or cannot apply them.
+    /// Immediately takes a replica out of its group, after it has lost entries or failed to apply
+    /// them.
     pub fn fail_damaged(&mut self, error: &GroupError) {
         self.fail(&error.to_string());
         self.view.publish_damaged();
@@ -76,7 +78,8 @@ impl Damage {
         }
         let awaited = std::mem::replace(&mut self.last_index, group.log().last_index());
         if group.committed() < awaited {
-            // A successor needs all entries, and the unreadable one may be on this replica alone.
+            // Step down instead of transferring: a transfer needs the successor to have all
+            // entries, and the unreadable one may exist only on this replica.
             group.step_down();
         } else if let Some(successor) = group.successor() {
             group.transfer_to(successor);

@@ -1,4 +1,4 @@
-//! How a replica comes to lead, and what becomes of it when the disk refuses writes.
+//! A replica's leadership changes, and its suspension or failure when the disk refuses writes.
 
 use streamgauge_process::logging;
 use streamgauge_storage::hard_state::SavedState;
@@ -11,8 +11,8 @@ use crate::replication::group::{GroupError, RaftGroup};
 use crate::shard::event::{AppendError, DeleteRecordsError, TimeBoundError};
 
 impl Partition {
-    /// Follows the group's leadership. If this replica no longer leads, it refuses the pending
-    /// requests. If it has come to lead, it gives out offsets from the end of the log on.
+    /// Applies a change of the group's leadership. A replica that has lost it refuses its pending
+    /// requests. A new leader starts assigning offsets at the end of the log.
     pub(super) fn settle_leadership(&mut self) {
         let Life::Running(group) = &self.life else {
             return;
@@ -20,8 +20,8 @@ impl Partition {
         let serving = group.may_serve();
         let leader = match group.leader() {
             Some(leader) => broker_id(leader),
-            // A group that started anew after its disk was full may not have heard from its leader
-            // yet. That is no sign that there is none.
+            // Keep the last known leader: a group that was restarted after a full disk may just not
+            // have heard from it yet.
             None if group.is_follower()
                 && group.term().leader_epoch() == self.view.leader_epoch() =>
             {
@@ -30,9 +30,9 @@ impl Partition {
             None => -1,
         };
         self.view.publish_follows(group.leader().is_some());
-        // A term that nobody has won is not published as a leader epoch. If such a term could not
-        // be saved, it may be forgotten again, and whatever was marked with it would be newer than
-        // every later leader.
+        // Publish a term as the leader epoch only once it has a leader. A term without one may not
+        // be durable, and anything stamped with it could then look newer than a later leader's
+        // epoch.
         let epoch = match group.leader() {
             Some(_) => group.term().leader_epoch(),
             None => self.view.leader_epoch(),
@@ -50,7 +50,7 @@ impl Partition {
         }
         if serving && !self.leads {
             self.view.publish_in_sync(in_sync);
-            // No batch has been proposed in this term yet, so offsets go on where the log ends.
+            // No batch has been proposed in this term yet, so offsets continue at the log end.
             self.next_offset = next_offset;
             self.append_times.begin_term();
             self.leads = true;
@@ -60,12 +60,12 @@ impl Partition {
         }
     }
 
-    /// Suspends the group after the disk refused a write. The log is as it was before; what Raft
-    /// held in memory beyond it is dropped, and pending requests are refused. The group starts anew
-    /// on the log once the disk takes writes.
+    /// Suspends the group after the disk refused a write. The log is unchanged, Raft's unwritten
+    /// entries are dropped, and pending requests are refused. The group restarts from the log once
+    /// the disk accepts writes.
     pub(super) fn suspend(&mut self, error: &GroupError, now_ms: i64) {
         if !matches!(self.life, Life::Running(_)) {
-            // A failed sync may have ended the whole group already.
+            // A failed sync may have stopped the group already.
             return;
         }
         if error.is_damage() {
@@ -73,7 +73,8 @@ impl Partition {
             return;
         }
         if self.log().is_some_and(Log::has_failed) {
-            // This is more than a full disk: nobody knows what the log's files hold.
+            // Fail instead of suspending: unlike after a full disk, the contents of the log's files
+            // are unknown.
             self.fail(&error.to_string());
             return;
         }
@@ -91,8 +92,8 @@ impl Partition {
                 alone = !group.has_peers();
                 let parts = Box::new(group.into_parts());
                 self.next_offset = parts.log.next_offset();
-                // Earlier batches are still in the log and may yet be committed. If one of them is
-                // sent again, it must be recognised as a duplicate.
+                // Drop only the unwritten batches from the producer state. Earlier ones may still
+                // be committed, so a retry of one must be recognised as a duplicate.
                 self.producers.drop_in_flight_from(self.next_offset);
                 self.life = Life::Suspended {
                     parts,
@@ -103,7 +104,7 @@ impl Partition {
         }
         self.leads = false;
         self.has_ended |= !alone;
-        // If other replicas may take over, they are the ones to answer reads.
+        // Keep serving reads only as the sole replica. Otherwise another one can take over.
         let leader = match alone {
             true => broker_id(self.raft_id),
             false => self.other_leader(),
@@ -113,9 +114,9 @@ impl Partition {
             .publish_leadership(leader, self.view.leader_epoch(), alone);
     }
 
-    /// Starts a suspended group anew if it is time. Returns the state that must be durable before
-    /// the group is driven. The log must be synced before Raft relies on it; if this sync fails,
-    /// the partition takes no more writes.
+    /// Restarts a suspended group once its retry time has come. Returns the state that must be
+    /// durable before the group is driven. The log is synced first, since Raft relies on that; if
+    /// the sync fails, the partition fails permanently.
     pub fn resume(&mut self, now_ms: i64) -> Option<SavedState> {
         let Life::Suspended { parts, retry_at_ms } = &mut self.life else {
             return None;
@@ -139,7 +140,7 @@ impl Partition {
                 }
                 group.aim_at(self.target.clone());
                 group.limit_messages(self.message_bytes_max);
-                // Whether the disk takes writes again shows when the term's first entry is written.
+                // Writing the term's first entry will show whether the disk accepts writes again.
                 let committed = group.committed();
                 self.next_offset = group.log().next_offset();
                 let state = saved_state(&group);
@@ -155,14 +156,14 @@ impl Partition {
         }
     }
 
-    /// Whether the replica was suspended, has failed or was found damaged since this was last
-    /// asked. Members that hibernate with this replica must not rely on it any longer.
+    /// Whether the replica was suspended, failed or found corrupt since the last call. The group's
+    /// hibernating members must then stop relying on it.
     pub fn take_ended(&mut self) -> bool {
         std::mem::take(&mut self.has_ended)
     }
 
-    /// Ends all writes for good, for instance after a failed sync: what the files hold is unknown
-    /// from here on.
+    /// Stops all writes permanently, for example after a failed sync, which leaves the files'
+    /// contents unknown.
     pub fn fail(&mut self, reason: &str) {
         logging::error!(
             topic = %self.topic,
@@ -188,9 +189,8 @@ impl Partition {
         }
     }
 
-    /// The broker that leads as far as known, or -1 if none is known or it is this one. Another
-    /// leader goes on whatever becomes of this replica, and clients that ask this broker have to
-    /// hear of it.
+    /// The last known leader, or -1 if there is none or it is this broker. A leader on another
+    /// broker is unaffected by this replica's failure, so clients must still be directed to it.
     fn other_leader(&self) -> i32 {
         let leader = self.view.leader();
         match leader == broker_id(self.raft_id) {

@@ -1,4 +1,4 @@
-//! A partition as its shard holds it: the Raft group, the producers, the answers that are pending.
+//! A shard's state for one partition: its Raft group, its producers and its pending replies.
 
 mod append;
 mod append_times;
@@ -38,7 +38,7 @@ use crate::replication::hibernation::{Mark, Reliance};
 use crate::replication::membership::Target;
 use crate::replication::throttle::ReplicationQuotas;
 
-/// How long a partition waits after the disk refused a write until it tries again, in milliseconds.
+/// The retry interval after the disk refused a write, in milliseconds.
 const RETRY_AFTER_MS: i64 = 1_000;
 
 const EARLIER_FAILURE: &str = "an earlier write to the partition's log failed";
@@ -46,7 +46,7 @@ const EARLIER_FAILURE: &str = "an earlier write to the partition's log failed";
 type DeleteReply = oneshot::Sender<Result<i64, DeleteRecordsError>>;
 type AppendReply = oneshot::Sender<Result<Appended, AppendError>>;
 
-/// An append that is answered at its commit.
+/// An append that is acknowledged once it is committed.
 struct Pending {
     /// The entry whose commit the answer waits for.
     index: RaftIndex,
@@ -59,7 +59,7 @@ struct Pending {
 /// The outcome of one turn of [`Partition::take_turn`]: what to save, sync and send.
 #[derive(Default)]
 pub struct Turn {
-    /// The incarnation and number of the Ready that the sync settles.
+    /// The `Ready` to report as persisted when the sync completes.
     pub ready: Option<ReadyToken>,
     /// The state to make durable with the log, if term, vote or membership changed.
     pub state: Option<SavedState>,
@@ -69,23 +69,23 @@ pub struct Turn {
     pub messages: Vec<Message>,
 }
 
-/// Names a `Ready` of one incarnation of a group.
+/// Identifies a `Ready` across restarts of a group, which `incarnation` counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadyToken {
     incarnation: u32,
     number: u64,
 }
 
-/// The Raft group, or what is left of it while the disk refuses writes.
+/// The lifecycle state of a partition's Raft group. It is suspended while the disk refuses writes.
 enum Life {
     Running(Box<RaftGroup>),
     Suspended {
         parts: Box<Parts>,
         retry_at_ms: i64,
     },
-    /// The log has failed for good: reads go on, writes do not.
+    /// The log has failed permanently: it can still be read, but not written.
     Failed,
-    /// Stands in while the partition changes between two of the others.
+    /// A placeholder during a transition between two of the other states.
     Moving,
 }
 
@@ -95,19 +95,20 @@ pub struct Partition {
     pub directory: PathBuf,
     pub view: Arc<PartitionView>,
     pub config: Arc<TopicConfig>,
-    /// The shard's number of the last write of term, vote or members of this group.
+    /// The shard's sequence number for the last write of this group's term, vote or membership.
     pub state_number: u64,
-    /// The same for its members alone. A busy group also writes its commit index in most turns.
+    /// Like `state_number`, for membership changes only. A busy group also writes its commit index
+    /// in most turns.
     pub members_number: u64,
     raft_id: u64,
     seed: u64,
-    /// The replica is the first of the initial voters. It stands for election at once if nobody has
-    /// led yet, since there is nobody to wait for.
+    /// Whether the replica is the first initial voter, which campaigns at once if the group has
+    /// never had a leader.
     is_preferred: bool,
-    /// This replica serves as leader, and the pending answers belong to its present term.
+    /// Whether this replica serves as leader, and the pending replies belong to its current term.
     leads: bool,
     target: Target,
-    /// See [`RaftGroup::may_be_removed`].
+    /// Whether an assignment can remove this replica; see [`RaftGroup::may_be_removed`].
     may_be_removed: bool,
     life: Life,
     incarnation: u32,
@@ -116,26 +117,26 @@ pub struct Partition {
     disk_use: DiskUse,
     /// Verifications of transactions, while this replica leads.
     verifications: Verifications,
-    /// Appends that are answered once they are written.
+    /// Appends that are acknowledged as soon as they are written.
     unwritten: Vec<(Appended, AppendReply)>,
     /// Resources of proposed batches, dropped when these are written or refused.
     held: Vec<Held>,
-    /// Appends that are answered at their commit, in the order of their entries.
+    /// Appends that are acknowledged once committed, in log order.
     pending: VecDeque<Pending>,
-    /// Changes of the log start offset or of the remote log that are answered at their commit.
+    /// Changes of the log start offset or of the remote log, with the replies to send on commit.
     pending_deletes: VecDeque<(RaftIndex, DeleteReply)>,
-    /// The last entry with a remote log that this replica has proposed.
+    /// The index of the last change of the remote log that this replica has proposed.
     remote_proposed: RaftIndex,
     append_times: AppendTimes,
-    /// The offset that the next proposed batch takes.
+    /// The base offset of the next proposed batch.
     next_offset: i64,
     unsynced_messages: u64,
     last_flush_ms: i64,
-    /// The offset of the newest snapshot of the producers.
+    /// The offset of the newest producer state snapshot.
     snapshot_offset: i64,
-    /// The first segment as of the last [`Self::take_deleted_segments`] that returned true.
+    /// The first segment's base offset when [`Self::take_deleted_segments`] last returned true.
     deleted_base_offset: i64,
-    /// The members that hibernate with this replica must wake; see [`Self::take_ended`].
+    /// Set when the group's hibernating members must be woken; see [`Self::take_ended`].
     has_ended: bool,
     damage: Option<Box<Damage>>,
     quotas: Arc<ReplicationQuotas>,
@@ -143,8 +144,8 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Starts the partition on its recovered log. `producers` must be the state that the log's
-    /// committed batches lead to.
+    /// Starts the partition on its recovered log. `producers` must reflect exactly the log's
+    /// committed batches.
     #[allow(clippy::too_many_arguments)] // Everything that a partition is made of, named once.
     pub fn start(
         topic: Arc<str>,
@@ -214,13 +215,13 @@ impl Partition {
         self.throttle();
     }
 
-    /// Sets the broker's quotas for replicas that lag.
+    /// Sets the broker's replication quotas, which throttle lagging replicas.
     pub fn take_quotas(&mut self, quotas: Arc<ReplicationQuotas>) {
         self.quotas = quotas;
         self.throttle();
     }
 
-    /// Sets how many bytes of entries a message to another replica may have.
+    /// Sets the maximum size of the entries in one message to another replica.
     pub fn limit_messages(&mut self, bytes_max: u64) {
         self.message_bytes_max = bytes_max;
         if let Life::Running(group) = &mut self.life {
@@ -263,12 +264,12 @@ impl Partition {
         }
     }
 
-    /// Only the metadata log is never removed by an assignment.
+    /// Whether this is the metadata log, the only partition that no assignment can remove.
     pub fn is_metadata(&self) -> bool {
         !self.may_be_removed
     }
 
-    /// From now on, assignments that leave this broker out remove the replica.
+    /// Marks the replica as removable by an assignment that omits this broker.
     pub fn may_be_removed(&mut self) {
         self.may_be_removed = true;
         if let Life::Running(group) = &mut self.life {
@@ -276,7 +277,7 @@ impl Partition {
         }
     }
 
-    /// Sets the members that the group is to have.
+    /// Sets the group's target membership.
     pub fn aim_at(&mut self, target: Target) {
         if target.epoch > self.target.epoch {
             self.target = target;
@@ -293,12 +294,12 @@ impl Partition {
         }
     }
 
-    /// Whether others take part in the group.
+    /// Whether the group is running and has other members.
     pub fn has_peers(&self) -> bool {
         matches!(&self.life, Life::Running(group) if group.has_peers())
     }
 
-    /// Takes a message of the partition's group from another replica. `own` is this shard's mark.
+    /// Processes a Raft message from another replica. `own` is this shard's mark.
     pub fn step(&mut self, mut message: Message, own: Mark) {
         if !self.admit_message(&mut message) {
             return;
@@ -318,7 +319,7 @@ impl Partition {
         }
     }
 
-    /// Whether nothing here waits for an answer, a sync or a repair.
+    /// Whether the partition has no pending reply, sync or repair that prevents hibernation.
     fn may_hibernate(&self) -> bool {
         self.pending.is_empty()
             && self.damage.is_none()
@@ -341,15 +342,15 @@ impl Partition {
         matches!(&self.life, Life::Running(group) if group.confirms_hibernation(message))
     }
 
-    /// Starts the group's clock again; see [`RaftGroup::wake`].
+    /// Wakes the group from hibernation; see [`RaftGroup::wake`].
     pub fn wake(&mut self, silent_ticks: impl Fn(&Reliance) -> u64, tell_leader: bool) {
         if let Life::Running(group) = &mut self.life {
             group.wake(silent_ticks, tell_leader);
         }
     }
 
-    /// Advances Raft's clock by one tick. A leader without other members has nothing to wait for.
-    /// `own` is this shard's mark.
+    /// Advances Raft's clock by one tick. A leader without other members needs no ticks, and
+    /// hibernates if it is idle. `own` is this shard's mark.
     pub fn tick(&mut self, own: Mark, now_ms: i64) {
         self.refuse_overdue(now_ms);
         self.heed_space();
@@ -369,30 +370,30 @@ impl Partition {
             group.pace_members(now_ms);
         }
         if self.leads {
-            // This includes a leader whose last follower has just been removed.
+            // Publish even without peers, since the last follower may just have been removed.
             let in_sync = group.in_sync().into_iter().map(broker_id).collect();
             self.view.publish_in_sync(in_sync);
         } else if self.is_preferred && group.is_new() {
-            // Nobody has led yet, so there is nobody to wait for.
+            // The group has never had a leader, so skip the election timeout.
             group.campaign();
         }
     }
 
-    /// The connection to that broker is lost.
+    /// Notifies the group that the connection to that broker is lost.
     pub fn lost(&mut self, raft_id: u64) {
         if let Life::Running(group) = &mut self.life {
             group.lost(raft_id);
         }
     }
 
-    /// A message to that replica was lost on the way.
+    /// Reports to Raft that a message to that replica was lost.
     pub fn unreachable(&mut self, raft_id: u64) {
         if let Life::Running(group) = &mut self.life {
             group.unreachable(raft_id);
         }
     }
 
-    /// Hands the leadership to a replica that is in sync, if this one leads.
+    /// If this replica leads, transfers the leadership to `target`, or else to an in-sync replica.
     pub fn transfer(&mut self, target: Option<u64>) {
         if let Life::Running(group) = &mut self.life
             && group.is_leader()
@@ -404,7 +405,7 @@ impl Partition {
         }
     }
 
-    /// How far the replicas are, if this one leads.
+    /// The replication progress of all replicas; `None` unless this one is the leader.
     pub fn replicas(&self) -> Option<Vec<ReplicaPosition>> {
         let Life::Running(group) = &self.life else {
             return None;
@@ -446,7 +447,7 @@ impl Partition {
 pub fn log_config(config: &TopicConfig) -> LogConfig {
     LogConfig {
         segment_bytes: u64::from(config.segment_bytes.unsigned_abs()),
-        // The active segment is not compacted, so it must not last longer than records may stay.
+        // Roll within the maximum compaction lag, since the active segment is never compacted.
         segment_ms: match config.cleanup_policy.compact {
             true => config.segment_ms.min(config.max_compaction_lag_ms),
             false => config.segment_ms,
@@ -454,7 +455,8 @@ pub fn log_config(config: &TopicConfig) -> LogConfig {
         segment_jitter_ms: config.segment_jitter_ms,
         index_interval_bytes: config.index_interval_bytes.unsigned_abs(),
         segment_index_bytes: config.segment_index_bytes.unsigned_abs(),
-        // An empty policy keeps all records, but in the store.
+        // A tiered topic deletes local segments even with an empty policy: the store keeps the
+        // records.
         delete: config.cleanup_policy.delete || config.tiering.uploads(),
         retention_bytes: config.local_retention_bytes(),
         retention_ms: config.local_retention_ms(),

@@ -1,25 +1,27 @@
-//! Gaps in a producer's sequence that the partition has made itself.
+//! Detects gaps in a producer's sequence that were caused by the partition's own refusals.
 //!
-//! An idempotent producer sends up to five batches one after the other. Suppose that the first is
-//! refused because the replica is about to lead, or has too few others in sync, and that this is
-//! over when the second comes. The second batch then leaves a gap. OUT_OF_ORDER_SEQUENCE_NUMBER
-//! would be true and no help: librdkafka then begins a new epoch and renumbers everything that it
-//! has no answer for, in all partitions. Batches that are in a log already would be there twice. So
-//! the second batch is refused as the first was, until the first has come again.
+//! An idempotent producer has up to five batches in flight. Suppose that the first is refused
+//! because the replica is about to become leader, or too few replicas are in sync, and that this
+//! has passed when the second arrives. The second batch then has a sequence gap.
+//! OUT_OF_ORDER_SEQUENCE_NUMBER would be correct but harmful: librdkafka then starts a new epoch
+//! and renumbers all unacknowledged batches, in all partitions, which duplicates those that are
+//! already in a log. So the second batch is refused like the first, until the first has been
+//! resent.
 
 use streamgauge_storage::producer_state::{ProducerBatch, ProducerEntry};
 
-/// For how long after a refusal batches may come that were already on their way, in milliseconds.
+/// How long after a refusal the batches that were already in flight may still arrive, in
+/// milliseconds.
 const FOLLOW_MS_MAX: i64 = 2_000;
 
-/// The last refusal for a reason that may be over at any time.
+/// The partition's last refusal of an append for a transient reason.
 #[derive(Debug, Default)]
 pub struct Refusals(Option<Refusal>);
 
 #[derive(Debug)]
 struct Refusal {
     at_ms: i64,
-    /// The end of the log at that time.
+    /// The log end offset at the time of the refusal.
     log_end: i64,
 }
 
@@ -31,8 +33,8 @@ impl Refusals {
         });
     }
 
-    /// Whether a client's batch leaves a gap that a refusal may have made, because its producer has
-    /// appended nothing since. `tip` is what is known of the producer.
+    /// Whether a client's batch has a sequence gap that a recent refusal may have caused, because
+    /// its producer has appended nothing since. `tip` is the producer's latest state.
     pub fn may_have_made_gap(
         &self,
         batch: &ProducerBatch,

@@ -1,13 +1,14 @@
-//! A replica on a disk that is short of [space](crate::space).
+//! How a replica reacts to low disk [space](crate::space).
 //!
-//! A leader refuses records while its own disk is low, or those of so many followers that the
-//! records could not commit: uncommitted records would hold up the entries that free the disks. If
-//! the others can do without it, it hands the partition to one of them. A follower stops copying
-//! records, and falls behind.
+//! A leader refuses records while its own disk is low, or while so many followers' disks are low
+//! that the records could not commit: uncommitted records would block the entries that free the
+//! disks. If the other replicas form a majority without it, it transfers the leadership to one of
+//! them. A follower with a low disk stops replicating records, and falls behind.
 //!
-//! Followers report their level in their responses. A leader tells those that are low where its log
-//! starts, since the entry that says so may lie behind records that they refuse. Both numbers
-//! travel in `commit_term`, which Raft uses in votes only. Earlier releases send 0 and ignore it.
+//! Followers report their disk space level in their responses. A leader sends its log start offset
+//! to those that are low, since the entry that advances it may come after records that they refuse.
+//! Both numbers are sent in `commit_term`, which Raft uses only in votes. Earlier releases send 0
+//! and ignore it.
 
 use std::sync::Arc;
 
@@ -25,16 +26,16 @@ use crate::replication::{broker_id, is_witness};
 use crate::shard::event::{Acks, AppendError};
 use crate::space::{Level, LowDisk, Purpose, Space, signed};
 
-/// A replica's use of its broker's disk, and what it knows of the other replicas' disks.
+/// A replica's claims on its broker's disk space, and the disk space levels of its followers.
 #[derive(Default)]
 pub(super) struct DiskUse {
     space: Option<Arc<Space>>,
     is_essential: bool,
-    /// Admitted, but not yet written.
+    /// The bytes that have been admitted but not written yet.
     claimed_bytes: i64,
     /// The followers that have reported a level other than [`Level::Enough`], by Raft id.
     short_followers: Vec<(u64, Level)>,
-    /// The entry before those that this follower refused last.
+    /// The index just before the entries that this follower last refused for lack of space.
     refused_after: Option<u64>,
     leader_log_start_offset: i64,
 }
@@ -72,7 +73,8 @@ impl DiskUse {
         found.map_or(Level::Enough, |(_, level)| *level)
     }
 
-    /// A follower that is at `level`, if too few others are left for a commit by `wanted` replicas.
+    /// Returns a follower whose disk is at `level` or worse, if the other voters are too few to
+    /// commit on `wanted` replicas.
     fn blocking_follower(&self, group: &RaftGroup, level: Level, wanted: usize) -> Option<u64> {
         if self.short_followers.is_empty() {
             return None;
@@ -84,7 +86,7 @@ impl DiskUse {
         short.first().filter(|_| !commits).map(|it| it.raft_id)
     }
 
-    /// The topic's settings for its log, with segments that suit the disk.
+    /// The topic's log settings, with the segment size capped to suit the disk.
     pub fn log_config(&self, config: &TopicConfig) -> LogConfig {
         let mut config = log_config(config);
         if let Some(space) = &self.space {
@@ -103,7 +105,7 @@ impl Drop for DiskUse {
     }
 }
 
-/// Adds a broker's level to the responses of its followers.
+/// Adds this broker's disk space level to a message, if it is a follower's response.
 pub(crate) fn tell_level(message: &mut Message, level: Level) {
     if is_response(message) {
         message.commit_term = level as u64;
@@ -133,7 +135,7 @@ impl Partition {
         acks: Acks,
         origin: AppendOrigin,
     ) -> Result<(), AppendError> {
-        // The metadata log has the records that delete topics and lower their retention.
+        // The metadata log is exempt, since deleting topics or lowering retention writes to it.
         let is_exempt = self.is_metadata() || !self.leads;
         let group = match &self.life {
             Life::Running(group) if !is_exempt && !group.is_handing_over() => group,
@@ -161,7 +163,8 @@ impl Partition {
         }
     }
 
-    /// Fails if an entry without records would take the part of the reserve that removals need.
+    /// Fails on a leader whose disk is exhausted, where even an entry without records would use the
+    /// part of the reserve that deletions need.
     pub(super) fn check_reserve(&self) -> Result<(), LowDisk> {
         match self.leads && self.disk_use.level() == Level::Exhausted {
             true => Err(LowDisk {
@@ -171,7 +174,8 @@ impl Partition {
         }
     }
 
-    /// A duplicate takes no space, and its producer must not take it for unwritten.
+    /// Whether the batch is a duplicate. That needs no space, and must not be refused, or its
+    /// producer would consider it unwritten.
     fn is_duplicate(&self, batch: &Bytes, origin: AppendOrigin) -> bool {
         let header = BatchHeader::parse(batch).ok();
         let batch = header.and_then(|header| ProducerBatch::from_header(&header, None));
@@ -184,8 +188,8 @@ impl Partition {
         })
     }
 
-    /// Takes what a message says about disks. Returns `false` if there is no space for its entries;
-    /// the leader sends them again.
+    /// Extracts a message's disk space information, and claims space for its entries. Returns
+    /// `false` if there is none; the leader then resends them.
     pub(super) fn admit_message(&mut self, message: &mut Message) -> bool {
         let is_metadata = self.is_metadata();
         let disk_use = &mut self.disk_use;
@@ -213,8 +217,8 @@ impl Partition {
                         has_records |= !header.is_control();
                     }
                 }
-                // Entries that come again and are still uncommitted wait for this follower. They
-                // are few, since the leader refuses records by now.
+                // Refused entries that are resent and still uncommitted need this follower, so give
+                // them priority. They are few, since the leader is refusing records by then.
                 let is_needed = disk_use.refused_after == Some(message.index)
                     && message.commit <= message.index;
                 let purpose = match has_records && !disk_use.is_essential && !is_needed {
@@ -231,7 +235,8 @@ impl Partition {
         }
     }
 
-    /// Ends the claims of a turn, and adds the log's start to heartbeats for low followers.
+    /// Releases the turn's space claims, and adds the log start offset to the heartbeats for
+    /// followers with a low disk.
     pub(crate) fn end_turn_on_disk(&mut self, messages: &mut [Message]) {
         self.disk_use.release();
         for message in messages {
@@ -243,10 +248,12 @@ impl Partition {
         }
     }
 
-    /// Called once a tick. Hands the partition over if only this leader's disk is in the way.
+    /// Transfers the leadership if this leader's disk is low and the others can commit without it.
+    /// Called once a tick.
     pub(super) fn heed_space(&mut self) {
         if !self.has_ready() {
-            // The batch was refused after its claim, or the group does not run.
+            // Release unused claims: the batch was refused after its claim, or the group is not
+            // running.
             self.disk_use.release();
         }
         let level = match self.disk_use.is_essential || self.is_metadata() {

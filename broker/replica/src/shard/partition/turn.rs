@@ -13,8 +13,8 @@ use crate::replication::group::{GroupError, Progress, RaftGroup, Replicated};
 use crate::replication::membership::Membership;
 use crate::shard::event::AppendError;
 
-/// A log with a looser flush policy is synced when this much of it is not, while appends go on. A
-/// roll has to sync the rest, and holds the partition up meanwhile.
+/// A log with a relaxed flush policy is synced in the background once this many bytes are unsynced.
+/// A roll has to sync the remainder, and blocks the partition meanwhile.
 const UNSYNCED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 impl Partition {
@@ -23,7 +23,7 @@ impl Partition {
         matches!(&self.life, Life::Running(group) if group.has_ready())
     }
 
-    /// Lets Raft go on: entries are written, commits are published and answered.
+    /// Processes Raft's next `Ready`: writes entries, publishes commits and sends replies.
     pub fn take_turn(&mut self, now_ms: i64) -> Turn {
         let mut turn = Turn::default();
         let Life::Running(group) = &mut self.life else {
@@ -44,7 +44,7 @@ impl Partition {
                 self.take_replicated(&progress);
                 self.suspend(&error.into(), now_ms);
                 if let Life::Suspended { parts, .. } = &mut self.life {
-                    // Have Raft hand out again what was committed but could not be applied.
+                    // Lower the commit index, so that Raft returns the unapplied entries again.
                     parts.hard_state.commit = parts.hard_state.commit.min(applied_before.0);
                 }
                 return turn;
@@ -52,7 +52,7 @@ impl Partition {
             self.view.publish_change();
         }
         turn.has_new_members = progress.membership_changed;
-        // The first commit is saved at once, and only of a synced log: see `has_progress`.
+        // Save the group's first commit at once, and only with a synced log; see `has_progress`.
         let is_new = applied_before <= LogStart::of_new_partition().index;
         let save = progress.hard_state.is_some()
             || progress.membership_changed
@@ -61,7 +61,8 @@ impl Partition {
         if let Some(number) = progress.ready_number {
             let relaxed = match self.config.flush {
                 Flush::BeforeAcknowledge => false,
-                // A witness would vouch for entries that a loss of power can take away.
+                // Always sync with a witness, or it would acknowledge entries that a power loss can
+                // erase.
                 Flush::Relaxed { .. } if group.has_witness() => false,
                 Flush::Relaxed { .. } if group.changes_remote_log() => false,
                 Flush::Relaxed { messages, ms } => {
@@ -103,8 +104,7 @@ impl Partition {
         turn
     }
 
-    /// The state that must be durable before the next turn, if that turn is going to replace the
-    /// log by one that begins later.
+    /// The state that must be durable before the next turn, if that turn will install a snapshot.
     pub fn state_to_come(&self, now_ms: i64) -> Option<SavedState> {
         let Life::Running(group) = &self.life else {
             return None;
@@ -113,9 +113,9 @@ impl Partition {
         Some(saved_with(group, &membership))
     }
 
-    /// Forgets the last proposals, which did not get into the log, and refuses all pending appends.
-    /// Clients send these again. Some may be in the log after all and be committed later; the
-    /// producer state knows them then.
+    /// Discards the proposals that Raft has dropped, and refuses all pending appends, which clients
+    /// then retry. Some of those may be in the log and be committed later; the producer state then
+    /// detects the duplicates.
     fn forget_proposals(&mut self) {
         let Some(end) = self.log().map(Log::next_offset) else {
             return;
@@ -125,8 +125,8 @@ impl Partition {
         self.refuse_pending(&AppendError::NotLeader);
     }
 
-    /// Adds the batches that a follower has written to the producer state. If this replica comes to
-    /// lead, it has to tell duplicates from new batches.
+    /// Adds the batches that a follower has written to the producer state, so that it can detect
+    /// duplicates if it becomes the leader.
     fn take_replicated(&mut self, progress: &Progress) {
         if let Some(start) = &progress.started_anew {
             logging::info!(
@@ -160,7 +160,7 @@ impl Partition {
         self.note_completed(&past);
     }
 
-    /// The state that the group must not forget; `None` if the group does not run.
+    /// The group's state to persist; `None` if the group is not running.
     pub fn saved_state(&self) -> Option<SavedState> {
         match &self.life {
             Life::Running(group) => Some(saved_state(group)),
@@ -168,13 +168,13 @@ impl Partition {
         }
     }
 
-    /// Suspends the group because its state could not be written. Messages that depend on that
-    /// state must not leave.
+    /// Suspends the group because its state could not be written, so that no message that depends
+    /// on that state is sent.
     pub fn state_not_saved(&mut self, error: &StorageError, now_ms: i64) {
         self.suspend(&GroupError::State(error.to_string()), now_ms);
     }
 
-    /// Returns a sync if a looser flush policy has left too much unsynced, or for too long.
+    /// Returns a sync if a relaxed flush policy has left too much data unsynced, or for too long.
     pub fn flush_overdue(&mut self, now_ms: i64) -> Option<SyncTicket> {
         let Flush::Relaxed { ms, .. } = self.config.flush else {
             return None;
@@ -189,7 +189,8 @@ impl Partition {
         self.log_mut()?.sync_ticket()
     }
 
-    /// Notes in the log which transactions have ended. Returns `false` if that failed.
+    /// Records the completed transactions in the log. On an error, fails the partition and returns
+    /// `false`.
     fn note_completed(&mut self, completed: &[CompletedTransaction]) -> bool {
         let Some(log) = self.log() else {
             return false;
@@ -232,7 +233,7 @@ impl Partition {
         self.answer_held();
     }
 
-    /// The sync of that `Ready` has ended; returns the messages that waited for it.
+    /// Reports that the `Ready` is synced, and returns the messages that waited for that.
     pub fn synced(&mut self, token: ReadyToken) -> Vec<Message> {
         match &mut self.life {
             Life::Running(group) if token.incarnation == self.incarnation => {
@@ -244,8 +245,8 @@ impl Partition {
         }
     }
 
-    /// The sync, and then the state to save, after which a restart knows what is committed now;
-    /// `None` if the group does not run.
+    /// The sync to run and the state to save afterwards, so that the current commit index survives
+    /// a restart. `None` if the group is not running.
     pub fn commit_to_save(&mut self) -> Option<(Option<SyncTicket>, SavedState)> {
         let Life::Running(group) = &mut self.life else {
             return None;
@@ -280,7 +281,7 @@ fn saved_with(group: &RaftGroup, membership: &Membership) -> SavedState {
     SavedState {
         term: hard_state.term,
         vote: hard_state.vote,
-        // The last applied entry: a restart goes on from there.
+        // Save the last applied entry, from which a restart continues.
         commit: group.committed().0,
         conf_index: membership.index,
         settled: membership.settled,

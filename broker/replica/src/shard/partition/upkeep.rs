@@ -1,4 +1,4 @@
-//! The upkeep of a log beside appends: deleting records, writing checkpoints, removing segments.
+//! Log maintenance: deleting records, writing checkpoints and removing segments.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{DeleteReply, EARLIER_FAILURE, Life, Partition};
 use crate::replication::group::GroupError;
 use crate::shard::event::DeleteRecordsError;
 
-/// Gives a log the settings on the age of its segments that Kafka does not have.
+/// Applies the segment ageing settings that Kafka does not have to a log.
 pub(super) fn configure_ages(log: &mut Log, config: &TopicConfig) {
     log.age_by_write_time(config.ages_by_write_time);
     log.age_by_newest_record(config.ages_by_newest_record);
@@ -22,7 +22,7 @@ pub(super) fn configure_ages(log: &mut Log, config: &TopicConfig) {
 }
 
 impl Partition {
-    /// Notes on disk how far the log is durable, for a later recovery.
+    /// Saves the position up to which the log is durable, for a later recovery.
     pub fn write_recovery_point(&mut self) {
         let topic = Arc::clone(&self.topic);
         if let Some(log) = self.log_mut()
@@ -32,9 +32,8 @@ impl Partition {
         }
     }
 
-    /// Moves the log start offset up to `before_offset`; -1 means the high watermark. The move goes
-    /// through the log, so that all replicas make it. The answer comes once it is committed and
-    /// done here.
+    /// Advances the log start offset to `before_offset`; -1 means the high watermark. The change is
+    /// replicated through the log, and the reply is sent once it is committed and applied here.
     pub fn delete_records(&mut self, before_offset: i64, reply: DeleteReply) {
         match self.propose_log_start(before_offset) {
             Ok(index) => self.pending_deletes.push_back((index, reply)),
@@ -64,11 +63,13 @@ impl Partition {
             })
     }
 
-    /// See [`Event::ProposeRemote`](crate::shard::event::Event::ProposeRemote).
+    /// Proposes a new state of the remote store; see
+    /// [`Event::ProposeRemote`](crate::shard::event::Event::ProposeRemote).
     pub(crate) fn propose_remote(&mut self, remote: &RemoteLog, reply: DeleteReply) {
         let proposed = match &mut self.life {
             Life::Running(group) if self.leads && group.may_serve() => {
-                // A proposal whose answer was an error may still be in the log.
+                // Refuse while the last proposal is unapplied: it may be in the log even if its
+                // reply was an error.
                 let unapplied = group.committed().next()..group.next_index();
                 let follows = !unapplied.contains(&self.remote_proposed)
                     && remote.revision == group.log().remote().map_or(0, |it| it.revision);
@@ -94,8 +95,9 @@ impl Partition {
         }
     }
 
-    /// Whether whole segments lie before the log start offset. True once for each first segment, so
-    /// that a removal that fails is left to the retention check.
+    /// Whether whole segments lie below the log start offset and can be removed. Returns true only
+    /// once for each first segment, so that a failed removal is left to the periodic retention
+    /// check.
     pub(crate) fn take_deleted_segments(&mut self, now_ms: i64) -> bool {
         let Life::Running(group) = &self.life else {
             return false;
@@ -116,7 +118,7 @@ impl Partition {
         is_new
     }
 
-    /// Forgets producers that have long been silent.
+    /// Expires the state of producers that have been inactive for `expiration_ms`.
     pub fn forget_producers(&mut self, now_ms: i64, expiration_ms: i64) {
         self.producers.expire(now_ms, expiration_ms);
         self.verifications.expire(now_ms, expiration_ms);
@@ -140,7 +142,7 @@ impl Partition {
             || self.urgent_log_start().is_some()
     }
 
-    /// The offset from which retention deletes nothing.
+    /// The offset at and above which retention must not delete records.
     fn retention_limit(&self, now_ms: i64) -> i64 {
         let limit = self.view.high_watermark();
         let has_expired = || match &self.life {
@@ -155,19 +157,20 @@ impl Partition {
         limit.min((self.view.ask_read_by_jobs()).max(self.view.log_start_offset()))
     }
 
-    /// Removes segments that retention lets go, and ends one that is overdue. Waits for the disk.
+    /// Removes expired segments, and rolls the active one if that is overdue. Blocks on the disk.
     pub fn maintain(&mut self, now_ms: i64) {
         self.move_log_start_if_urgent();
         self.roll_and_expire(now_ms);
         self.save_write_times(self.view.high_watermark());
         if self.log().is_some_and(Log::has_failed) {
-            // The kernel reports a failure once, so a sync that is under way may seem to succeed.
+            // Fail the partition here: the kernel reports an error only once, so a concurrent sync
+            // may appear to succeed.
             self.fail("a segment could not be synced");
         }
     }
 
-    /// Whether followers must delete what retention has deleted here. One that has copied the log
-    /// has later write times, and would keep the records for longer.
+    /// Whether this leader must replicate the log start offset that its retention has advanced. A
+    /// follower that copied the log has later write times, and would keep the records for longer.
     pub(crate) fn dictates_log_start(&self) -> bool {
         let Life::Running(group) = &self.life else {
             return false;
@@ -203,8 +206,8 @@ impl Partition {
                 }
                 let expiry_ms = clock::expiry_ms(now_ms);
                 let expires = log.expired_count(expiry_ms, deletable, committed) > 0;
-                // The producer state must outlast the batches that it comes from, and a restart
-                // should not read the whole log again. (Kafka writes a snapshot at every roll.)
+                // Write a producer snapshot, so that the state outlives the batches that it came
+                // from and a restart need not read the whole log. (Kafka writes one at every roll.)
                 if (expires || log.active_base_offset() > self.snapshot_offset)
                     && self.snapshot_offset < limit
                 {
@@ -219,7 +222,7 @@ impl Partition {
                 }
                 log.expire_committed(expiry_ms, deletable, committed)
             }
-            // Retention is decided once the group runs again.
+            // Retention is postponed until the group runs again.
             Life::Suspended { .. } | Life::Failed | Life::Moving => return,
         };
         match expired {

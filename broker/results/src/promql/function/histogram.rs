@@ -1,5 +1,5 @@
-//! Classic histograms: a series for each bucket, which counts the observations up to its label
-//! `le`. Observations are taken to be spread evenly within a bucket.
+//! Classic histograms: each bucket is a series that counts the observations up to its `le` label.
+//! Observations are assumed to be spread evenly within a bucket.
 
 use indexmap::IndexMap;
 
@@ -18,7 +18,7 @@ pub(super) const NATIVE: [&str; 5] = [
     "histogram_sum",
 ];
 const UPPER_BOUND: &str = "le";
-/// Counts that differ by less than this share differ only through rounding.
+/// Relative differences between counts below this are treated as rounding errors.
 const COUNT_TOLERANCE: f64 = 1e-12;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -35,14 +35,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
 #[derive(Clone, Copy)]
 struct Bucket {
     upper_bound: f64,
-    /// With those of all lower buckets.
+    /// The cumulative count, which includes all lower buckets.
     count: f64,
 }
 
 /// The series of one histogram, each with its upper bound.
 type Members = Vec<(f64, Vec<Option<f64>>)>;
 
-/// Ignores the series whose `le` is no number. `estimate` gets distinct bounds in their order.
+/// Groups the series into histograms, and calls `estimate` for each at each step, with buckets of
+/// distinct, ascending bounds. Series whose `le` is not a number are ignored.
 fn apply(
     mut arguments: Arguments<'_>,
     estimate: fn(&mut [Bucket], [f64; 2]) -> f64,
@@ -67,7 +68,7 @@ fn apply(
     Ok(Operand::Vector(without_names(vector)?))
 }
 
-/// Adds up the series whose bounds are spellings of one number, such as `1` and `1.0`.
+/// Returns the buckets at a step. Series with equal bounds, such as `1` and `1.0`, are summed.
 fn buckets_at(members: &Members, step: usize) -> Vec<Bucket> {
     let mut buckets: Vec<Bucket> = Vec::with_capacity(members.len());
     for (upper_bound, values) in members {
@@ -83,7 +84,7 @@ fn buckets_at(members: &Members, step: usize) -> Vec<Bucket> {
     buckets
 }
 
-/// The number of observations, if there are any and the bucket `+Inf` has them.
+/// The number of observations. `None` if the `+Inf` bucket is missing or empty.
 fn total(buckets: &[Bucket]) -> Option<f64> {
     let last = buckets.last()?;
     (last.upper_bound == f64::INFINITY && last.count != 0.0).then_some(last.count)
@@ -114,7 +115,7 @@ fn quantile(buckets: &mut [Bucket], [share, _]: [f64; 2]) -> f64 {
     below.map_or(f64::NAN, |highest| highest.upper_bound)
 }
 
-/// A bucket cannot have fewer observations than the one below it.
+/// Corrects the cumulative counts, so that no bucket has fewer than the one below it.
 fn make_monotonic(buckets: &mut [Bucket]) {
     let mut highest = f64::NEG_INFINITY;
     for bucket in buckets {
@@ -137,7 +138,8 @@ fn fraction(buckets: &mut [Bucket], [lower, upper]: [f64; 2]) -> f64 {
     }
 }
 
-/// The number of observations up to a value. Those of an unbounded bucket lie at its infinite end.
+/// Estimates the number of observations up to `value`. The observations in an unbounded bucket are
+/// assumed to lie at its infinite end.
 fn rank_of(buckets: &[Bucket], value: f64) -> f64 {
     let mut below = Bucket {
         upper_bound: match buckets.first() {

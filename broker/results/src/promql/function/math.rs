@@ -1,4 +1,4 @@
-//! Mathematical functions of each sample.
+//! Mathematical functions that apply to each sample.
 
 use super::Parameter::{Scalar, ScalarOrOne, Vector};
 use super::{Body, Function};
@@ -55,7 +55,8 @@ fn sign(value: f64) -> f64 {
     if value == 0.0 { value } else { value.signum() }
 }
 
-/// Ties round up. With the inverse, multiples of 0.1 come out as the decimals that they stand for.
+/// Rounds to the nearest multiple; ties round up. Dividing by the inverse makes multiples of 0.1
+/// come out as the expected decimals.
 fn round(value: f64, [multiple, _]: [f64; 2]) -> Option<f64> {
     let inverse = 1.0 / multiple;
     Some((value * inverse + 0.5).floor() / inverse)

@@ -1,5 +1,6 @@
-//! The functions. Each family has a file with its table, from which the parser takes names and
-//! signatures, and the evaluator the code. A test compares them with docs/reference/promql.md.
+//! The PromQL functions. Each family has a file with a table, which gives the parser names and
+//! signatures, and the evaluator implementations. A test compares the tables with
+//! docs/reference/promql.md.
 
 mod histogram;
 mod label;
@@ -35,52 +36,52 @@ pub(super) struct Function {
     body: Body,
 }
 
-/// A function has at most one parameter that is a vector.
+/// The type of a function parameter. A function has at most one vector parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Parameter {
     Vector,
-    /// `vector(time())` if it is left out.
+    /// An optional instant vector, which defaults to `vector(time())`.
     VectorOrTime,
     Range,
     Scalar,
-    /// 1 if it is left out.
+    /// An optional scalar, which defaults to 1.
     ScalarOrOne,
     /// A scalar that lies strictly between 0 and 1.
     Factor,
     String,
-    /// A string that is not empty.
+    /// A label name: a non-empty string.
     Label,
-    /// Any number of labels.
+    /// Any number of label names.
     Labels,
     /// A string with a regular expression.
     Pattern,
 }
 
-/// What the parser, the plan or the evaluator must know of a function besides its signature.
+/// A property of a function that needs special handling in the parser, planner or evaluator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Property {
     None,
-    /// It orders the series of its result.
+    /// The function sorts its result.
     Sorts,
-    /// It needs the times of a selector's samples instead of their values.
+    /// The function reads the timestamps of a selector's samples instead of their values.
     ReadsTimestamps,
-    /// It takes each decrease for the reset of a counter.
+    /// The function treats each decrease as a counter reset.
     ExpectsCounter,
-    /// It adds up the samples of a range.
+    /// The function sums the samples in a range.
     AddsSamples,
-    /// It returns a sample of its range, with the metric name.
+    /// The function returns one sample of its range, and keeps the metric name.
     KeepsName,
-    /// Its result depends on the evaluation time, even if `@` fixes its range.
+    /// The result depends on the evaluation time, even if `@` fixes the range.
     ReadsEvaluationTime,
 }
 
 #[derive(Debug)]
 enum Body {
-    /// Of each sample.
+    /// Maps each sample's value.
     Unary(fn(f64) -> f64),
-    /// Of each sample, and the first two scalar arguments.
+    /// Maps each sample's value, given the first two scalar arguments.
     Sample(fn(f64, [f64; 2]) -> Option<f64>),
-    /// Of the samples of each series in a range.
+    /// Reduces the samples that a series has in a range to one value.
     Range(range::Reduce),
     Whole(Evaluate),
 }
@@ -94,7 +95,7 @@ pub(super) struct Arguments<'q> {
     pub scalars: Vec<Scalar>,
     pub strings: Vec<String>,
     pub pattern: Option<&'q Regex>,
-    /// The selector, if the vector argument is nothing else.
+    /// The selector, if the vector argument is just a selector.
     pub selector: Option<&'q Selector>,
     pub times: Times,
     pub budget: &'q Budget,
@@ -105,7 +106,7 @@ impl Function {
         FAMILIES.into_iter().flatten()
     }
 
-    /// The error is a reason for the user.
+    /// Looks up a function by name. The error is a message for the user.
     pub fn named(name: &str) -> Result<&'static Function, String> {
         let mut all = Function::all();
         match all.find(|known| known.name.eq_ignore_ascii_case(name)) {

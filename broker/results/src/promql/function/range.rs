@@ -7,8 +7,8 @@ use crate::promql::PromqlError;
 use crate::promql::statistics::{self, compensated_sum, quantile};
 use crate::promql::value::{LazySeries, Scalar, Series};
 
-/// A series continues to the edge of a range if its nearest sample is within so many mean
-/// intervals of that edge.
+/// A series is extrapolated to the edge of a range if its nearest sample is within this many mean
+/// sample intervals of that edge.
 const EXTRAPOLATED_INTERVALS_MAX: f64 = 1.1;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -47,7 +47,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         &[Range, Factor, Factor],
         Body::Range(smooth),
     ),
-    // Its name in Prometheus 2.
+    // The name of `double_exponential_smoothing` in Prometheus 2.
     Function::new(
         "holt_winters",
         &[Range, Factor, Factor],
@@ -67,7 +67,7 @@ pub(super) struct Samples<'s> {
     values: &'s [f64],
     end_ms: i64,
     range_ms: i64,
-    /// The time of the step. With `offset` or `@`, the range ends at another.
+    /// The step's evaluation time. With `offset` or `@`, it differs from `end_ms`.
     evaluation_ms: i64,
     scalars: [f64; 2],
 }
@@ -77,7 +77,7 @@ impl Samples<'_> {
         Some(statistic(self.values))
     }
 
-    /// Each value but the last, with the next one.
+    /// Iterates over the pairs of consecutive values.
     fn pairs(&self) -> impl Iterator<Item = (f64, f64)> {
         self.values.windows(2).map(|pair| (pair[0], pair[1]))
     }
@@ -144,7 +144,7 @@ fn increase(samples: &Samples<'_>) -> Option<f64> {
     };
     let resets = samples.pairs().filter(|(before, after)| after < before);
     let increase = resets.fold(last - first, |sum, (before, _)| sum + before);
-    // A counter was never below zero.
+    // Do not extrapolate back beyond the time at which the counter would have been zero.
     let share_before_max = match increase > 0.0 && first >= 0.0 {
         true => first / increase,
         false => f64::INFINITY,
@@ -159,9 +159,10 @@ fn delta(samples: &Samples<'_>) -> Option<f64> {
     Some((last - first) * extrapolation(samples, f64::INFINITY)?)
 }
 
-/// The factor that extends a change between the first and the last sample to the whole range. A
-/// series that begins or ends within the range is extended by half an interval on that side.
-/// `share_before_max` limits the extension at the start, as a share of the sampled time.
+/// The factor that extrapolates the change between the first and the last sample to the whole
+/// range. A series that begins or ends within the range is extended by half a sample interval on
+/// that side. `share_before_max` limits the extension at the start, as a fraction of the sampled
+/// time.
 fn extrapolation(samples: &Samples<'_>, share_before_max: f64) -> Option<f64> {
     let &[first_ms, .., last_ms] = samples.times_ms else {
         return None;
@@ -217,7 +218,7 @@ impl Line {
         let count = statistics::count(samples.values);
         let times = samples.times_ms.iter();
         let xs = times.map(|time_ms| seconds_between(samples.end_ms, *time_ms));
-        // Relative to the first value, equal values have exactly the slope 0.
+        // Subtract the first value, so that a constant series has a slope of exactly 0.
         let ys = samples.values.iter().map(|value| value - first);
         let mean_x = compensated_sum(xs.clone()) / count;
         let mean_y = compensated_sum(ys.clone()) / count;
@@ -237,7 +238,7 @@ fn predict(samples: &Samples<'_>) -> Option<f64> {
     Some(line.mean_y + line.slope * (x - line.mean_x))
 }
 
-/// Holt's linear method.
+/// Double exponential smoothing, by Holt's linear method.
 fn smooth(samples: &Samples<'_>) -> Option<f64> {
     let &[first, second, ..] = samples.values else {
         return None;

@@ -28,7 +28,7 @@ const fn calendar(name: &'static str, of: fn(f64) -> f64) -> Function {
     Function::new(name, &[VectorOrTime], Body::Unary(of))
 }
 
-/// NaN for a number of seconds that is not within the years -9999 to 9999.
+/// Extracts a calendar field from Unix seconds. Returns NaN outside the years -9999 to 9999.
 fn field<T: Into<f64>>(seconds: f64, of: fn(DateTime) -> T) -> f64 {
     match Timestamp::from_second(seconds as i64) {
         Ok(time) if !seconds.is_nan() => of(Offset::UTC.to_datetime(time)).into(),
@@ -42,8 +42,8 @@ fn time(arguments: Arguments<'_>) -> Result<Operand, PromqlError> {
     Ok(Operand::Scalar(Scalar::Varying(times.collect())))
 }
 
-/// A selector has already returned the times of its samples. Computed samples have that of their
-/// step.
+/// PromQL's `timestamp`. A selector argument already has its samples' timestamps as values. For any
+/// other argument, the timestamp is the time of the step.
 fn timestamp(arguments: Arguments<'_>) -> Result<Operand, PromqlError> {
     let (mut vector, times) = (arguments.vector, arguments.times);
     if arguments.selector.is_none() {

@@ -42,7 +42,7 @@ fn vector(arguments: Arguments<'_>) -> Result<Operand, PromqlError> {
     })
 }
 
-/// NaN at the steps that do not have exactly one sample.
+/// Converts a vector to a scalar, which is NaN at steps that do not have exactly one sample.
 fn scalar(arguments: Arguments<'_>) -> Result<Operand, PromqlError> {
     arguments.budget.compute(arguments.times.count)?;
     let only = |step: usize| {
@@ -117,7 +117,7 @@ fn sort(
     Ok(Operand::Vector(arguments.vector))
 }
 
-/// Series with equal values of the given labels are ordered by all their labels.
+/// Sorts series by the given labels, in natural order. Ties are ordered by all labels.
 fn sort_by_label(
     mut arguments: Arguments<'_>,
     direction: fn(Ordering) -> Ordering,
@@ -132,7 +132,7 @@ fn sort_by_label(
     Ok(Operand::Vector(arguments.vector))
 }
 
-/// Compares runs of digits as numbers, so that `cpu2` precedes `cpu10`.
+/// A sort key that compares runs of digits as numbers, so that `cpu2` precedes `cpu10`.
 fn natural_key(text: &str) -> impl Iterator<Item = (u8, usize, &[u8])> {
     let bytes = text.as_bytes();
     let runs = bytes.chunk_by(|left, right| left.is_ascii_digit() && right.is_ascii_digit());

@@ -6,11 +6,11 @@ use crate::promql::aggregate::Aggregation;
 use crate::promql::function::{Function, Parameter, Property};
 use crate::promql::tree::{Aggregate, Grouping, Node, Type};
 
-/// An argument, and the byte at which it begins.
+/// An argument's byte offset in the query, and its node.
 type Argument = (usize, Node);
 
 impl Parser {
-    /// Reads what begins with a name, which is the next token.
+    /// Parses an aggregation, function call or selector that starts with the next token, `name`.
     pub(super) fn named(&mut self, name: String) -> Result<Node, SyntaxError> {
         let place = self.place();
         self.next();

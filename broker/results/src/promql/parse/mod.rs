@@ -19,9 +19,9 @@ use super::token::{Token, tokens};
 use super::tree::{Binary, Cardinality, Grouping, Node, Query, Selection, Tree, Type};
 use super::{PromqlError, SyntaxError};
 
-/// The longest expression, in bytes.
+/// The maximum length of an expression, in bytes.
 const QUERY_BYTES_MAX: usize = 16 * 1024;
-/// The most operators and operands of an expression. This also bounds how deep it is.
+/// The maximum number of operators and operands in an expression. This also bounds its depth.
 const NODES_MAX: usize = 200;
 
 impl Query {
@@ -44,7 +44,7 @@ impl Query {
     }
 }
 
-/// The selectors of one request, which share the budget for regular expressions.
+/// Parses the selectors of one request, which share one budget for regular expressions.
 pub fn parse_selectors(texts: &[String]) -> Result<Vec<Selector>, PromqlError> {
     let mut regexes = RegexBudget::for_declaration();
     let read = |text: &String| Selector::read(text, &mut regexes).map_err(|it| it.in_text(text));
@@ -52,7 +52,7 @@ pub fn parse_selectors(texts: &[String]) -> Result<Vec<Selector>, PromqlError> {
 }
 
 impl Selector {
-    /// Reads a selector alone, as in the parameter `match[]`.
+    /// Parses a standalone selector, as in the parameter `match[]`.
     pub fn parse(text: &str) -> Result<Selector, PromqlError> {
         Selector::read(text, &mut RegexBudget::for_request()).map_err(|error| error.in_text(text))
     }
@@ -82,7 +82,7 @@ struct Parser {
     is_ordered: bool,
 }
 
-/// What stands between an operator and its right operand.
+/// The modifiers between a binary operator and its right operand, such as `bool` and `on`.
 struct Modifiers {
     is_bool: bool,
     matching: Grouping,
@@ -109,7 +109,7 @@ impl Parser {
         self.operation(None)
     }
 
-    /// Reads operands, and the operators that have a higher precedence than `outer`.
+    /// Parses an expression whose binary operators all have a higher precedence than `outer`.
     fn operation(&mut self, outer: Option<Precedence>) -> Result<Node, SyntaxError> {
         let mut left = self.operand()?;
         while let Some(operator) = self.peek().and_then(Operator::of)
@@ -126,7 +126,7 @@ impl Parser {
         self.next();
         self.count()?;
         let modifiers = self.modifiers(operator)?;
-        // Powers are grouped from the right, all others from the left.
+        // `^` is right-associative, and all other operators are left-associative.
         let right = self.operation(Some(operator.precedence.min(Precedence::Product)))?;
         let binary = Binary {
             operator,
@@ -266,7 +266,7 @@ impl Parser {
         matches!(self.peek_at(ahead), Some(Token::Word(next)) if next.eq_ignore_ascii_case(word))
     }
 
-    /// Where the next token is.
+    /// The byte offset of the next token, or of the end of the text.
     fn place(&self) -> usize {
         let next = self.tokens.as_slice().first();
         next.map_or(self.end, |(at, _)| *at)

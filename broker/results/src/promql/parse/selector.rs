@@ -7,7 +7,7 @@ use crate::promql::token::Token;
 use crate::promql::tree::{At, Node, Selection, Subquery, Type};
 use crate::promql::value::METRIC_NAME;
 
-/// The step of a subquery that names none: the default evaluation interval of Prometheus.
+/// The default step of a subquery, which is Prometheus' default evaluation interval.
 const SUBQUERY_STEP_MS: i64 = 60_000;
 
 impl Parser {
@@ -163,7 +163,7 @@ impl Parser {
         })
     }
 
-    /// Reads a duration, or a number of seconds.
+    /// Parses a duration, or a number of seconds, into milliseconds.
     fn milliseconds(&mut self, expected: &str) -> Result<i64, SyntaxError> {
         let place = self.place();
         match self.next() {

@@ -1,14 +1,14 @@
 //! Fetch, versions 4 to 18.
 //!
-//! Partitions are read in the order of the request until its limits are reached. The first batch is
-//! sent whole, whatever its size. If there is too little to send, the request waits for commits,
-//! for at most its `max_wait_ms`; an error in any partition ends the wait. Records go from the
-//! log's mapping to the socket without a copy. Records that are not in memory are first brought in
-//! on a thread that may block.
+//! Partitions are read in request order until the request's limits are reached. The first batch is
+//! sent whole, whatever its size. With less than `min_bytes` to send, the request waits for
+//! commits, for at most `max_wait_ms`; an error in any partition ends the wait. Records are sent
+//! from the log's memory mapping to the socket without a copy. Records that are not in memory are
+//! first paged in on a blocking thread.
 //!
-//! After each commit, a waiting request looks at the views of its partitions, and reads only the
-//! logs that have new records, from where it had stopped. A partition of a session gets a [`Part`]
-//! only if the client has something to learn about it.
+//! After each commit, a waiting request checks the views of its partitions, and reads only the logs
+//! that have new records, from where it had stopped. A partition in a fetch session gets a [`Part`]
+//! only if it has changes to report.
 //!
 //! With `read_committed`, the records end at the last stable offset and come with the list of
 //! aborted transactions (KIP-98), from followers as well. Sessions: `services::fetch_sessions`
@@ -16,14 +16,14 @@
 //! refused with NOT_LEADER_OR_FOLLOWER.
 //!
 //! Consumers may read from any replica from version 11 on (KIP-392). If `replica.selector.class`
-//! says so, the leader sends consumers that give a rack to a replica in that rack: [`selector`]. A
-//! follower serves what it knows to be committed. Like Kafka's followers, it answers with no
-//! records up to the end of its log and with OFFSET_OUT_OF_RANGE beyond it, on which a consumer
-//! asks the leader again.
+//! enables it, the leader redirects consumers that specify a rack to a replica in that rack:
+//! [`selector`]. A follower serves the records that it knows to be committed. Like Kafka's
+//! followers, it returns no records for later offsets up to the end of its log, and
+//! OFFSET_OUT_OF_RANGE beyond it, which sends a consumer back to the leader.
 //!
-//! Records in the remote store (KIP-405) are sent only from its cache. Until their download has
-//! ended, the partition has no records, and the others are answered as usual. If the store fails,
-//! the error is KAFKA_STORAGE_ERROR, which clients retry.
+//! Records in the remote store (KIP-405) are served only from its cache. Until their download has
+//! finished, the partition returns no records, and the other partitions are served as usual. If the
+//! store fails, the error is KAFKA_STORAGE_ERROR, which clients retry.
 //!
 //! Before version 11, the empty batches of mirrors are left out or replaced: [`padding`].
 
@@ -67,8 +67,8 @@ const LEADER_HINT_VERSION: i16 = 12;
 const REPLICA_STATE_VERSION: i16 = 15;
 const NODE_ENDPOINT_VERSION: i16 = 16;
 const READ_COMMITTED: i8 = 1;
-/// A session ends if it has more partitions that its client cannot read here. Otherwise anybody
-/// could fill the memory with made-up ones.
+/// A fetch session is closed if it has more than this many partitions that its client cannot read
+/// here. Otherwise any client could fill the memory with nonexistent partitions.
 const UNKNOWN_IN_SESSION_MAX: usize = 1_000;
 
 pub fn handle(request: Request) -> Result<Handling, RequestError> {
@@ -90,33 +90,34 @@ pub fn handle(request: Request) -> Result<Handling, RequestError> {
 struct Limits {
     min_bytes: usize,
     max_bytes: usize,
-    /// Not even one batch is sent, or a client could escape its quota with new connections.
+    /// If true, not even one batch is sent. Otherwise a client could evade its quota by
+    /// reconnecting.
     is_over_quota: bool,
     read_committed: bool,
     from_replica: bool,
-    /// Whether a replica that does not lead may answer.
+    /// Whether a follower may serve the request.
     from_any_replica: bool,
-    /// Empty if the consumer gives no rack. A copy: the request's frame must not stay in memory
-    /// while the request waits.
+    /// The consumer's rack, or empty. It is copied so that the request's frame can be freed while
+    /// the request waits.
     rack: String,
     deadline: Instant,
 }
 
-/// The part of the answer for one partition.
+/// The state of one partition's part of the response.
 struct Part {
-    /// The position in the answer.
+    /// The sort key that orders the partitions in the response.
     turn: u64,
     key: FetchedPartition,
     wanted: Wanted,
     answer: FetchPartition,
-    /// The size of the answer's records, the offset after them, and their aborted transactions.
+    /// The size of the records read so far, the offset after them, and their aborted transactions.
     bytes: usize,
     next_offset: i64,
     aborted: Vec<AbortedTransaction>,
-    /// The partition's own limit ended the read, so waiting would not bring more.
+    /// True if the partition's byte limit ended the read, so waiting would not add records.
     limited: bool,
-    /// The error lies with the remote store. The request waits as usual, or its client would ask
-    /// again at once for as long as the store is down.
+    /// True if the error comes from the remote store. Such an error does not end the wait, or the
+    /// client would retry in a tight loop while the store is down.
     has_remote_error: bool,
 }
 
@@ -138,7 +139,7 @@ impl Part {
         }
     }
 
-    /// The partition's own limit.
+    /// The byte limit for this partition.
     fn bytes_max(&self) -> usize {
         usize::try_from(self.wanted.partition_max_bytes).unwrap_or(0)
     }
@@ -153,7 +154,8 @@ impl Part {
         self.answer.error_code = code.code();
     }
 
-    /// Takes the partition's positions. Returns the offset below which the client may read.
+    /// Copies the view's offsets into the response. Returns the offset below which the client may
+    /// read.
     fn note_positions(&mut self, view: &PartitionView, limits: &Limits) -> i64 {
         let answer = &mut self.answer;
         answer.last_stable_offset = view.last_stable_offset();
@@ -170,7 +172,7 @@ impl Part {
         self.answer.error_code != 0
     }
 
-    /// Whether there is an error that is not solved by asking another broker.
+    /// Whether the partition has an error that retrying on another broker would not solve.
     fn has_gone_wrong(&self) -> bool {
         let code = ErrorCode::try_from_code(self.answer.error_code);
         code.is_some_and(|code| !is_misdirected(code))
@@ -185,7 +187,7 @@ impl Part {
     }
 }
 
-/// The topics of a request, or why the client cannot read them.
+/// The topics of a request, each with its handle or the reason why the client cannot read it.
 type Topics = HashMap<TopicKey, Result<Arc<TopicHandle>, ErrorCode>>;
 
 /// Finds the views of partitions, with one lookup for consecutive partitions of a topic.
@@ -207,7 +209,7 @@ impl Views<'_> {
     }
 }
 
-/// Also returns for how long the request waited for records.
+/// Serves a fetch. Returns the response, and how long the request waited for records.
 async fn answer(context: &Context, request: FetchRequest) -> (FetchResponse, Duration) {
     let broker = &context.broker;
     let limits = limits(context, &request);
@@ -243,7 +245,7 @@ async fn answer(context: &Context, request: FetchRequest) -> (FetchResponse, Dur
     (respond(context, &plan, &topics, parts), waited)
 }
 
-/// Authorizes and finds the topics, and counts a fetch for each of their partitions.
+/// Authorizes and looks up the topics, and counts a fetch of each partition in their metrics.
 fn open_topics(context: &Context, members: Option<&Members>, parts: &[Part]) -> Topics {
     let mut stretches: Vec<(TopicKey, u64)> = Vec::new();
     let mut note = |(topic, _): &FetchedPartition| match stretches.last_mut() {
@@ -326,7 +328,7 @@ fn session_request(version: i16, request: FetchRequest) -> SessionRequest {
     }
 }
 
-/// Returns for how long it waited.
+/// Reads into `parts` until there is enough data or the wait ends. Returns the time spent waiting.
 async fn read_until_enough(
     context: &Context,
     members: Option<Members>,
@@ -366,7 +368,7 @@ async fn read_until_enough(
     }
 }
 
-/// Whether a partition of a session has no records, no error and no new positions for the client.
+/// Whether a session's partition has nothing to report: no records, error or changed offsets.
 fn is_quiet(context: &Context, view: &PartitionView, limits: &Limits, member: &Member) -> bool {
     let wanted = &member.wanted;
     is_at_end(context, view, limits, wanted, wanted.fetch_offset)
@@ -376,8 +378,8 @@ fn is_quiet(context: &Context, view: &PartitionView, limits: &Limits, member: &M
         })
 }
 
-/// Registers the request with a view. Returns true if the view alone shows that the partition has
-/// no error, no better replica, and no record for the client from `next_offset` on.
+/// Subscribes the request to changes of `view`. Returns true if the view alone shows that the
+/// partition has no error, no preferred read replica, and no readable record from `next_offset` on.
 fn is_at_end(
     context: &Context,
     view: &PartitionView,
@@ -385,7 +387,7 @@ fn is_at_end(
     wanted: &Wanted,
     next_offset: i64,
 ) -> bool {
-    // Registered before looking, so that a commit in between is not missed.
+    // Subscribe before checking, so that a commit in between is not missed.
     view.wake(&context.peer.changed);
     let is_end = match limits.read_committed {
         true => view.last_stable_offset() <= next_offset && next_offset <= view.high_watermark(),
@@ -397,7 +399,7 @@ fn is_at_end(
         && selector::preferred(context, view, &limits.rack).is_none()
 }
 
-/// Brings the parts up to date, in order. Returns the size of their records.
+/// Reads new records into the parts, in order. Returns the total size of their records.
 async fn read_changed(
     context: &Context,
     mut views: Views<'_>,
@@ -407,7 +409,8 @@ async fn read_changed(
     let mut bytes = 0;
     for part in parts {
         let bytes_left = limits.max_bytes.saturating_sub(bytes);
-        // An earlier partition may have taken these records' room, or their place as the first.
+        // Read again after an error, or if these records no longer fit: an earlier partition may
+        // have used up their space, or the exemption of the first batch from the limits.
         if part.failed() || (bytes > 0 && part.bytes > part.bytes_max().min(bytes_left)) {
             part.clear();
         }
@@ -422,7 +425,7 @@ async fn read_changed(
     bytes
 }
 
-/// Appends to the part's records. The parts before it have `bytes_before`.
+/// Reads more records into `part`. `bytes_before` is the size of the records in earlier parts.
 async fn read_part(
     context: &Context,
     topics: &Topics,
@@ -436,7 +439,7 @@ async fn read_part(
         Err(code) => return part.fail(code),
     };
     let view = partition.view();
-    // The replica may have been opened since `Views` looked for it.
+    // Subscribe here too, since the replica may have been opened after `Views` looked it up.
     view.wake(&context.peer.changed);
     if let Err(code) = check_source(view, limits, &wanted) {
         part.fail(code);
@@ -453,7 +456,8 @@ async fn read_part(
     let offsets = view.log_start_offset()..=view.high_watermark();
     let is_in_log = offsets.contains(&wanted.fetch_offset);
     let preferred = selector::preferred(context, view, &limits.rack).filter(|_| is_in_log);
-    // A promoted mirror keeps its padding. Its replacement depends on where the whole read begins.
+    // Hide padding for promoted mirrors too, since they keep it. The replacement for padding
+    // depends on where the whole read begins, so such a part is read again from its start.
     let controller = &context.broker.node.controller;
     let hides_padding = context.version < padding::PADDING_VERSION
         && controller.read(|image| image.mirror(view.key().topic_id).is_some());
@@ -492,7 +496,8 @@ async fn read_part(
             (part.bytes, part.next_offset) = (part.bytes + read.bytes, read.next_offset);
             part.answer.records.extend(read.slices);
             part.aborted.extend(aborted);
-            // A transaction may span several reads. Some clients would wait for a second marker.
+            // Deduplicate, since a transaction may span several reads. If it were listed twice,
+            // some clients would wait for a second marker.
             part.aborted.sort_by_key(|aborted| aborted.last_offset);
             part.aborted.dedup_by_key(|aborted| aborted.last_offset);
         }
@@ -529,7 +534,7 @@ fn partition(topics: &Topics, key: &FetchedPartition) -> Result<PartitionHandle,
     found.open_partition(*index)
 }
 
-/// Whether the replica here may answer this request.
+/// Checks that the local replica may serve this request.
 fn check_source(view: &PartitionView, limits: &Limits, wanted: &Wanted) -> Result<(), ErrorCode> {
     match limits.from_replica {
         true => Err(ErrorCode::NotLeaderOrFollower),
@@ -538,8 +543,7 @@ fn check_source(view: &PartitionView, limits: &Limits, wanted: &Wanted) -> Resul
     }
 }
 
-/// Whether this broker may answer as the partition's leader, at the epoch that the client knows
-/// (KIP-320).
+/// Checks that this broker leads the partition, at the leader epoch that the client sent (KIP-320).
 pub fn check_leader(view: &PartitionView, current_leader_epoch: i32) -> Result<(), ErrorCode> {
     check_epoch(view, current_leader_epoch)?;
     match view.is_serving() {
@@ -548,8 +552,8 @@ pub fn check_leader(view: &PartitionView, current_leader_epoch: i32) -> Result<(
     }
 }
 
-/// Whether the replica here may answer a consumer. It must lead or follow a leader, or the consumer
-/// would wait for records that never come.
+/// Checks that the local replica may serve a consumer. It must be the leader or follow one, or the
+/// consumer would wait for records that never arrive.
 fn check_replica(view: &PartitionView, current_leader_epoch: i32) -> Result<(), ErrorCode> {
     check_epoch(view, current_leader_epoch)?;
     match view.is_serving() || view.follows() {
@@ -661,7 +665,7 @@ pub(crate) mod tests {
     use streamgauge_storage::log::{Log, LogStart};
     use tokio::sync::watch;
 
-    /// The partition and the offset of each read of a log, by all brokers of the process.
+    /// The partition and offset of every log read, by all brokers in the test process.
     pub(crate) static READS: LazyLock<watch::Sender<Vec<(PartitionKey, i64)>>> =
         LazyLock::new(watch::Sender::default);
 

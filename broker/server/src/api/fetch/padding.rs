@@ -1,12 +1,13 @@
-//! Keeps the padding of mirrors, which are batches without records, out of old fetch versions.
+//! Hides the padding of mirror topics, which is batches without records, from old Fetch versions.
 //!
-//! kafka-go's `Reader` fetches with version 10 at most. It panics at two such batches in a row, and
-//! goes back to offset 1 if a response has nothing else. All clients skip offsets before a record,
-//! so that padding is left out. At the log's end, a commit marker takes its place, so that
-//! consumers reach that end.
+//! kafka-go's `Reader` fetches with version 10 at most. It panics at two empty batches in a row,
+//! and returns to offset 1 if a response has nothing else. All clients tolerate an offset gap
+//! before a record, so padding there is omitted. Padding at the end of the log is replaced by a
+//! commit marker, so that consumers reach that end.
 //!
-//! kafka-go passes markers to the application. So where the source had none, the marker's record
-//! lies below the fetch offset, where every client ignores it, and only its batch covers the rest.
+//! kafka-go passes markers to the application. So if the source had no marker there, the marker's
+//! record gets an offset below the fetch offset, which every client ignores. Only the offset range
+//! of its batch covers the padding.
 
 use bytes::{Bytes, BytesMut};
 use streamgauge_links::padding::{is_empty, may_replace_marker};
@@ -21,10 +22,11 @@ use streamgauge_storage::log::{ReadError, ReadSlices};
 
 /// The first version whose clients get padding as it is stored.
 pub const PADDING_VERSION: i16 = 11;
-/// After this many reads with nothing but padding, a marker takes the consumer past it.
+/// After this many reads that return only padding, a marker is sent to advance the consumer.
 const READS_MAX: usize = 64;
 
-/// Calls `read_at`, which reads below `offset_limit`, until it has records or reaches that limit.
+/// Reads with the padding removed. Calls `read_at`, which reads below `offset_limit`, until it
+/// returns records or reaches that limit.
 pub async fn read_without<T, F>(
     fetch_offset: i64,
     offset_limit: i64,
@@ -60,9 +62,9 @@ where
     }
 }
 
-/// The padding after the last records.
+/// Tracks the padding that follows the last records read.
 struct Tail {
-    /// The last offset at which the source may have a marker.
+    /// The last offset in this padding at which the source cluster may have a transaction marker.
     marker_offset: Option<i64>,
     leader_epoch: i32,
 }
@@ -71,7 +73,7 @@ impl Tail {
     /// Adds the pieces of `slice` between its empty batches to `kept`.
     fn strip(&mut self, slice: &Bytes, kept: &mut Vec<Bytes>) {
         let (mut from, mut to) = (0, 0);
-        // Damaged batches stay, so that the consumer finds them.
+        // Stop at a corrupt batch and keep the rest, so that the consumer detects the corruption.
         for (header, batch) in BatchIter::new(slice.clone()).map_while(Result::ok) {
             self.leader_epoch = header.partition_leader_epoch;
             if is_empty(&header) {
@@ -89,7 +91,8 @@ impl Tail {
     }
 }
 
-/// A batch with a marker of no producer at `offset`, which covers the offsets below `end`.
+/// Builds a batch that covers the offsets from `offset` to before `end`. Its only record is a
+/// commit marker at `offset`, without a producer id.
 fn marker(offset: i64, end: i64, leader_epoch: i32) -> Result<Bytes, BatchError> {
     let marker = TransactionMarker {
         result: TransactionResult::Commit,

@@ -14,8 +14,8 @@ struct Candidate {
     rack: Option<String>,
 }
 
-/// The follower that a consumer in that rack should read from, and can reach; `None` if it may stay
-/// with this broker. Only the leader sends consumers elsewhere.
+/// The preferred read replica for a consumer in `client_rack`: a follower that it can reach. `None`
+/// if it may keep reading from this broker. Only the leader redirects consumers.
 pub fn preferred(context: &Context, view: &PartitionView, client_rack: &str) -> Option<i32> {
     let broker = &context.broker;
     if !broker.node.config.selects_replicas_by_rack || client_rack.is_empty() || !view.is_serving()
@@ -39,8 +39,7 @@ fn select(leader: i32, candidates: &[Candidate], client_rack: &str) -> Option<i3
     let near = candidates
         .iter()
         .filter(|candidate| candidate.rack.as_deref() == Some(client_rack));
-    // The leader is preferred if it is in the rack. Of several followers, all consumers get the
-    // same.
+    // Prefer the leader if it is in the rack, else the lowest id, so all consumers get the same.
     let chosen = near.min_by_key(|near| (Reverse(near.broker == leader), near.broker))?;
     (chosen.broker != leader).then_some(chosen.broker)
 }

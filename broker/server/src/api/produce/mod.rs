@@ -1,11 +1,11 @@
 //! Produce, versions 3 to 13.
 //!
-//! The data for each partition is exactly one batch of format 2. It is checked here, on the
-//! connection's task, then stamped and appended by the partition's shard. Requests enter the log in
-//! the order in which they came. With `acks=0` there is no answer; an error then closes the
-//! connection, so that the client looks up its leaders again. Leader hints (KIP-951) come with
-//! NOT_LEADER_OR_FOLLOWER from version 10 on. Topics are named by id from version 13 on.
-//! Transactional producers: [`transactional`]. Large compressed batches: [`validation`].
+//! The data for each partition is exactly one batch of format 2. It is validated here, on the
+//! connection's task, then stamped and appended by the partition's shard. Requests are appended in
+//! the order in which they arrived. With `acks=0` there is no response; an error then closes the
+//! connection, so that the client refreshes its metadata. From version 10 on,
+//! NOT_LEADER_OR_FOLLOWER includes leader hints (KIP-951). Topics are named by id from version 13
+//! on. Transactional producers: [`transactional`]. Large compressed batches: [`validation`].
 
 pub mod transactional;
 mod validation;
@@ -72,8 +72,9 @@ impl Failure {
     }
 }
 
-/// Sends every batch to its partition before it returns, except for transactional requests, which
-/// must be verified first, and for deferred batches. The answer waits for the commits.
+/// Handles Produce. It sends every batch to its partition before it returns, except for deferred
+/// batches and transactional requests, which must be verified first. The response waits for the
+/// commits.
 pub fn handle(request: Request) -> Result<Handling, RequestError> {
     let produce: ProduceRequest = request.decode()?;
     let (name, version) = (request.api.name, request.context.version);
@@ -104,13 +105,14 @@ pub fn handle(request: Request) -> Result<Handling, RequestError> {
     })
 }
 
-/// A produce request on its way to its partitions.
+/// How far a produce request has been sent to its partitions.
 enum Sent {
     /// The request has reached its partitions.
     All(Vec<SentTopic>),
-    /// Some of its batches have yet to be validated.
+    /// Some of the request's batches have yet to be validated.
     Deferred(Vec<SentTopic>, Pause),
-    /// The transaction's coordinator must be asked first, and earlier requests must have been sent.
+    /// A transactional request, which waits for earlier requests to be sent, and then for
+    /// verification by the transaction coordinator.
     Unverified(ProduceRequest, Turn, Option<Held>),
 }
 
@@ -159,7 +161,7 @@ async fn send_deferred(mut topics: Vec<SentTopic>) -> Vec<SentTopic> {
     topics
 }
 
-/// The topic that a part of a request names, if the client may write to it.
+/// Looks up the topic of a request entry, and authorizes writing to it.
 fn find_topic(context: &Context, data: &TopicProduceData) -> Result<Arc<TopicHandle>, ErrorCode> {
     match context.version >= TOPIC_ID_VERSION {
         true => context.topic_by_id(Operation::Write, data.topic_id),
@@ -175,8 +177,9 @@ struct SentTopic {
     partitions: Vec<(i32, Part)>,
 }
 
-/// Sends every batch to its partition, or refuses it if `verified` has an error for it. The result
-/// does not refer to the request's frame, whose memory is free once the batches are in the log.
+/// Sends every batch to its partition, or rejects it if `verified` has an error for it. The result
+/// holds no reference to the request's frame, so the frame is freed once the batches are in the
+/// log.
 fn send(
     context: &Context,
     request: ProduceRequest,
@@ -303,7 +306,7 @@ async fn collect(context: &Context, topics: Vec<SentTopic>) -> ProduceResponse {
         for (index, part) in topic.partitions {
             let outcome = match part {
                 Part::Failed(failure) => Err(failure),
-                // `Sent::finish` leaves none.
+                // Unreachable: `Sent::finish` has sent all deferred batches.
                 Part::Deferred(_) => Err(Failure::new(ErrorCode::UnknownServerError)),
                 Part::Pending(pending) => pending.answer().await.map_err(append_failure),
             };
@@ -336,7 +339,7 @@ async fn collect(context: &Context, topics: Vec<SentTopic>) -> ProduceResponse {
     response
 }
 
-/// Names the leaders of the partitions that this broker does not lead.
+/// Adds leader hints to the response, for the partitions that this broker does not lead.
 fn hint_leaders(context: &Context, response: &mut ProduceResponse) {
     let broker = &context.broker;
     let mut leaders = std::collections::BTreeMap::new();
@@ -396,7 +399,8 @@ fn failed(answer: PartitionProduceResponse, failure: Failure) -> PartitionProduc
         .with_error_message(failure.message.map(StrBytes::from_string))
 }
 
-/// Whether the client only has to ask another broker. That is no failure of this one.
+/// Whether the error only means that the client must retry on another broker. Such errors do not
+/// count as failures of this broker.
 pub fn is_misdirected(code: ErrorCode) -> bool {
     matches!(
         code,

@@ -1,10 +1,10 @@
 //! Produce requests of transactional producers (KIP-98, KIP-890).
 //!
-//! Before the first batch of a transaction enters a partition, the transaction's coordinator is
-//! asked whether the transaction is open and contains the partition. From version 12 on, the
-//! coordinator adds a missing partition (transaction version 2). The requests of one connection
-//! keep their order meanwhile, as in Kafka, which reads a request only after the last one was
-//! answered.
+//! Before a transaction's first batch is appended to a partition, the transaction coordinator
+//! verifies that the transaction is open and contains the partition. From version 12 on, the
+//! coordinator adds a missing partition (transaction version 2). Meanwhile the requests of one
+//! connection keep their order, as in Kafka, which reads a request only after responding to the
+//! previous one.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,13 +25,13 @@ use super::super::Context;
 use super::super::kafka::produce_request::ProduceRequest;
 use super::{Failure, find_topic};
 
-/// First version whose clients raise their epoch with each transaction, and leave it to the
-/// partitions' leaders to add partitions.
+/// First version whose clients bump their epoch with each transaction, and rely on the partition
+/// leaders to add partitions to it.
 const ADDS_PARTITIONS_VERSION: i16 = 12;
-/// First version whose clients know TRANSACTION_ABORTABLE.
+/// First version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION: i16 = 11;
 
-/// The order of a connection's transactional requests.
+/// A queue that keeps a connection's transactional requests in order.
 #[derive(Debug, Clone, Default)]
 pub struct Turns(Arc<Order>);
 
@@ -50,10 +50,10 @@ impl Drop for Pause {
     }
 }
 
-/// A request's place among those of its connection.
+/// A request's position in the queue of its connection's transactional requests.
 pub struct Turn {
     before: Option<oneshot::Receiver<()>>,
-    /// Dropped when the next request may go on.
+    /// Dropping this lets the next request proceed.
     _own: oneshot::Sender<()>,
 }
 
@@ -67,7 +67,7 @@ impl Turns {
         self.0.pauses.load(Ordering::Relaxed) > 0
     }
 
-    /// Takes the next place.
+    /// Adds a request to the end of the queue.
     pub fn take(&self) -> Turn {
         let (own, next) = oneshot::channel();
         let mut last = self.0.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -79,7 +79,7 @@ impl Turns {
 }
 
 impl Turn {
-    /// Waits until all earlier requests have been sent to their partitions, or were given up.
+    /// Waits until all earlier requests have been sent to their partitions, or were cancelled.
     pub async fn comes(&mut self) {
         if let Some(before) = &mut self.before {
             // Nothing is ever sent: the wait ends when the other end is dropped.
@@ -89,8 +89,8 @@ impl Turn {
     }
 }
 
-/// For each batch, by the positions of its topic and partition in the request: the guard for the
-/// append, or the reason why the batch is refused.
+/// For each batch, keyed by the indexes of its topic and partition in the request: the verification
+/// guard for the append, or the reason for rejecting the batch.
 pub type Verified = HashMap<(usize, usize), Result<Option<VerificationGuard>, Failure>>;
 
 /// Whether a request without a transactional id holds transactional batches.
@@ -133,7 +133,7 @@ pub async fn verified(context: &Context, request: &ProduceRequest) -> Result<Ver
     Ok(join_all(asking).await.into_iter().collect())
 }
 
-/// The header of each partition's batch, with its place in the request.
+/// The header of each partition's batch, with its topic and partition indexes in the request.
 fn headers(request: &ProduceRequest) -> impl Iterator<Item = ((usize, usize), BatchHeader)> + '_ {
     let topics = request.topic_data.iter().enumerate();
     topics.flat_map(|(topic, data)| {
@@ -152,7 +152,7 @@ async fn verify_partition(
     (topic_at, partition_at): (usize, usize),
     header: &BatchHeader,
 ) -> Result<Option<VerificationGuard>, Failure> {
-    // A partition that is not on this broker is refused later, by the append.
+    // Skip verification for a partition that is not on this broker. The append rejects it later.
     let found = request.topic_data.get(topic_at).and_then(|data| {
         let index = data.partition_data.get(partition_at)?.index;
         let topic = find_topic(context, data).ok()?;
@@ -187,7 +187,7 @@ async fn verify_partition(
         match verified.await {
             Ok(()) => {}
             Err(ErrorCode::ConcurrentTransactions)
-                // The coordinator is still ending the producer's previous transaction.
+                // Retry while the coordinator is still completing the previous transaction.
                 if adds && Instant::now() + backoff < patience =>
             {
                 tokio::time::sleep(backoff).await;
@@ -198,8 +198,8 @@ async fn verify_partition(
     }
 }
 
-/// The error that the producer gets, chosen so that its version retries correctly
-/// (`ReplicaManager`, `AddPartitionsToTxnManager`).
+/// Maps a verification error to one that a producer of this version retries correctly (Kafka's
+/// `ReplicaManager` and `AddPartitionsToTxnManager`).
 fn not_verified(code: ErrorCode, version: i16) -> Failure {
     let adds = version >= ADDS_PARTITIONS_VERSION;
     match code {

@@ -21,7 +21,7 @@ use super::{Failure, Part, refused};
 /// Bounds the threads that validate deferred batches.
 static THREADS: Semaphore = Semaphore::const_new(4);
 
-/// A batch that is not validated yet, and where it goes.
+/// A batch that is not validated yet, with its partition and append options.
 pub(super) struct Unvalidated {
     pub batch: Bytes,
     pub rules: ValidationRules,
@@ -34,7 +34,8 @@ pub(super) struct Unvalidated {
 }
 
 impl Unvalidated {
-    /// `is_deferring` says whether an earlier batch of the request was deferred.
+    /// Validates the batch and sends it to its partition, or defers it if that would block.
+    /// `is_deferring` is set once a batch of the request is deferred, which defers all later ones.
     pub fn send_or_defer(self, is_deferring: &mut bool) -> Part {
         if !*is_deferring {
             match validate_quickly(&self.batch, &self.rules, self.now_ms) {
@@ -68,7 +69,8 @@ impl Unvalidated {
         Ok(unvalidated.append(batch, growth))
     }
 
-    /// The topic's codec can make a batch far larger than the request that has paid for it.
+    /// The bytes by which recompression with the topic's codec has grown the batch. The request's
+    /// memory reservation does not cover them, and they can be many.
     fn growth(&self, valid: &Bytes) -> usize {
         valid.len().saturating_sub(self.batch.len())
     }
@@ -83,8 +85,9 @@ impl Unvalidated {
     }
 }
 
-/// An idempotent producer's batch must not time out here. The partition would not learn of it, and
-/// would append the next batch first if it does not know the producer yet.
+/// How long a batch may wait for working memory. An idempotent producer's batch must not time out
+/// here: the partition would not see it, and would append the next batch first if it has no state
+/// for the producer yet.
 fn wait_for(batch: &Bytes) -> Wait {
     match BatchHeader::parse(batch).is_ok_and(|header| header.has_producer_id()) {
         true => Wait::Forever,

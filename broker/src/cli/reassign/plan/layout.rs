@@ -1,24 +1,27 @@
-//! The assignment while it is planned. Brokers and partitions are indexes here.
+//! The replica assignment that the planner works on. Brokers and partitions are identified by
+//! index.
 
 use std::collections::{BTreeSet, HashMap};
 
 use super::{Broker, Move, Partition, fits};
 
-/// What a broker has in the planned assignment.
+/// A broker's load in the planned assignment.
 pub(super) struct Load {
     pub partitions: BTreeSet<usize>,
     pub bytes: u64,
-    /// The partitions that prefer it as their leader.
+    /// The number of partitions whose preferred leader is this broker.
     pub leaders: i64,
     replicas_by_topic: Vec<i64>,
     leaders_by_topic: Vec<i64>,
-    /// Departing replicas are not subtracted, since they may leave last.
+    /// The bytes of newly assigned replicas. Departing ones are not subtracted, since they may
+    /// leave last.
     incoming_bytes: u64,
 }
 
 pub(super) struct Layout<'a> {
     brokers: Vec<Broker>,
-    /// By broker: the first broker with the same rack. No rack counts as one rack.
+    /// Each broker's rack, as the index of the first broker in it. All brokers without a rack share
+    /// one.
     racks: Vec<usize>,
     loads: Vec<Load>,
     partitions: &'a [Partition],
@@ -27,7 +30,7 @@ pub(super) struct Layout<'a> {
 }
 
 impl<'a> Layout<'a> {
-    /// A replica's broker that is not among `brokers` counts as down.
+    /// Builds the current layout. A replica's broker that is not among `brokers` counts as down.
     pub fn new(brokers: &[Broker], partitions: &'a [Partition]) -> Layout<'a> {
         let mut brokers = brokers.to_vec();
         let mut index_of = |&id: &i32| {
@@ -71,7 +74,7 @@ impl<'a> Layout<'a> {
         layout
     }
 
-    /// Returns the broker's index.
+    /// Cordons the broker with this id, so that it gets no new replicas, and returns its index.
     pub fn cordon(&mut self, id: i32) -> Option<usize> {
         let index = self.brokers.iter().position(|broker| broker.id == id)?;
         self.brokers[index].is_cordoned = true;
@@ -86,7 +89,7 @@ impl<'a> Layout<'a> {
         self.brokers[broker].takes_replicas()
     }
 
-    /// The brokers that take replicas.
+    /// The brokers that can receive replicas: those that are up and not cordoned.
     pub fn targets(&self) -> Vec<usize> {
         Vec::from_iter((0..self.brokers.len()).filter(|broker| self.is_target(*broker)))
     }
@@ -125,8 +128,9 @@ impl<'a> Layout<'a> {
         self.loads[broker].leaders_by_topic[self.topics[partition]]
     }
 
-    /// The partition's other replicas in the rack of `from`, minus those in the rack of `to`. A
-    /// move with a gain of 0 or more neither loses a rack nor adds to the fullest one.
+    /// How much a move improves the rack spread: the partition's other replicas in the rack of
+    /// `from`, minus those in the rack of `to`. With 0 or more, it neither loses a rack nor adds to
+    /// the fullest one.
     pub fn rack_gain(&self, partition: usize, from: usize, to: usize) -> i64 {
         let others = self.replicas[partition].iter().filter(|it| **it != from);
         let shares = |one: usize, other: usize| i64::from(self.racks[one] == self.racks[other]);
@@ -164,7 +168,8 @@ impl<'a> Layout<'a> {
         self.count(partition, 1);
     }
 
-    /// The partitions that differ from the start.
+    /// The moves for the partitions whose replicas or preferred leader differ from the initial
+    /// layout.
     pub fn moves(&self) -> Vec<Move> {
         let all = self.partitions.iter().zip(&self.replicas);
         let all = all.map(|(partition, replicas)| Move {
@@ -182,7 +187,8 @@ impl<'a> Layout<'a> {
         self.partitions[partition].replicas.contains(&id)
     }
 
-    /// Adds a partition to the loads of its brokers, or takes it away if `sign` is -1.
+    /// Adds a partition to the loads of its brokers if `sign` is 1, or subtracts it if `sign` is
+    /// -1.
     fn count(&mut self, partition: usize, sign: i64) {
         let topic = self.topics[partition];
         let bytes = sign * self.bytes(partition).cast_signed();

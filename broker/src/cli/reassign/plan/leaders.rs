@@ -4,18 +4,19 @@ use std::cmp::Reverse;
 
 use super::layout::Layout;
 
-/// A partition whose leadership one broker can give to another.
+/// A partition whose preferred leadership can pass from one broker (the giver) to another (the
+/// taker).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Offer {
-    /// How many more partitions of its topic the giver leads.
+    /// How many more partitions of this partition's topic the giver leads than the taker.
     surplus: i64,
     partition: usize,
 }
 
-/// The best offer by giver and taker.
+/// The best offer for each pair of brokers, indexed as `[giver][taker]`.
 type Offers = Vec<Vec<Option<Offer>>>;
 
-/// Prefers the replica whose broker leads the least.
+/// Makes the replica whose broker leads the fewest partitions the preferred leader.
 pub(super) fn choose(layout: &mut Layout, partition: usize) {
     let replicas = layout.replicas(partition).iter().copied();
     let best = replicas
@@ -30,7 +31,7 @@ pub(super) fn choose(layout: &mut Layout, partition: usize) {
     }
 }
 
-/// Evens out the brokers' totals, and within those the leaders of each topic.
+/// Balances the brokers' leader counts, and then each topic's leaders as far as that allows.
 pub(super) fn even(layout: &mut Layout) {
     loop {
         let offers = offers(layout);
@@ -60,14 +61,14 @@ fn offers(layout: &Layout) -> Offers {
     offers
 }
 
-/// Hand-overs from a broker to one that leads at least two partitions fewer. If the two share no
-/// partition, each broker between them takes one and gives one.
+/// Finds leadership transfers from a broker to one that leads at least two partitions fewer. If the
+/// two share no partition, each intermediate broker gains one leadership and gives up one.
 fn chain(layout: &Layout, offers: &Offers) -> Option<Vec<(usize, usize)>> {
     let leaders = |broker: usize| layout.load(broker).leaders;
     let mut givers = Vec::from_iter(0..layout.broker_count());
     givers.sort_by_key(|broker| Reverse(leaders(*broker)));
     givers.into_iter().find_map(|giver| {
-        // A breadth-first search: each broker with the hand-overs that reach it.
+        // Search breadth-first. `reached` pairs each broker with the transfers that lead to it.
         let mut reached = vec![(giver, Vec::new())];
         let mut next = 0;
         while let Some((from, path)) = reached.get(next).cloned() {
@@ -85,7 +86,8 @@ fn chain(layout: &Layout, offers: &Offers) -> Option<Vec<(usize, usize)>> {
     })
 }
 
-/// Hand-overs that spread a topic's leaders, and leave the totals as even as they are.
+/// Finds leadership transfers that spread a topic's leaders without unbalancing the brokers'
+/// totals.
 fn trade(layout: &Layout, offers: &Offers) -> Option<Vec<(usize, usize)>> {
     let count = layout.broker_count();
     let mut pairs = (0..count).flat_map(|giver| (0..count).map(move |taker| (giver, taker)));

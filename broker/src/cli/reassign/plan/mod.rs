@@ -14,9 +14,10 @@ use streamgauge_client::TopicPartition;
 
 use layout::Layout;
 
-/// Smaller replicas fit on any disk, so that a shared disk does not hold up nearly empty topics.
+/// A replica up to this size counts as fitting on any disk, so that a disk shared with other data
+/// does not block nearly empty topics.
 const NEGLIGIBLE_BYTES: u64 = 1 << 20;
-/// Differences in size up to this are not worth a copy.
+/// Brokers whose total sizes differ by no more than this always count as balanced.
 const TOLERANCE_BYTES_MIN: u64 = 16 << 20;
 
 #[derive(Clone, Debug, Default)]
@@ -25,7 +26,7 @@ pub(super) struct Broker {
     pub rack: Option<String>,
     pub is_up: bool,
     pub is_cordoned: bool,
-    /// The bytes that it can still receive.
+    /// The disk space in bytes that is available for new replicas.
     pub room: u64,
 }
 
@@ -38,10 +39,10 @@ impl Broker {
 #[derive(Clone, Debug)]
 pub(super) struct Partition {
     pub id: TopicPartition,
-    /// The preferred leader comes first.
+    /// The replicas' broker ids, with the preferred leader first.
     pub replicas: Vec<i32>,
     pub bytes: u64,
-    /// It counts as load, but must not be changed.
+    /// Whether the plan must leave the partition unchanged. It still counts as load.
     pub is_fixed: bool,
 }
 
@@ -69,7 +70,7 @@ impl Move {
     }
 }
 
-/// Why a broker cannot be removed, with the first partition that shows it.
+/// Why a broker cannot be removed, with the first affected partition.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
     Brokers(TopicPartition),
@@ -82,7 +83,7 @@ pub(super) fn fits(bytes: u64, room: u64) -> bool {
     bytes <= room.max(NEGLIGIBLE_BYTES)
 }
 
-/// Moves the replicas of the broker `leaving`, and no others.
+/// Plans the moves of all replicas off the broker `leaving`. No other replicas move.
 pub(super) fn remove(
     brokers: &[Broker],
     partitions: &[Partition],
@@ -135,8 +136,9 @@ pub(super) fn remove(
 
 /// Spreads each partition over the racks, and then evens out replicas, bytes and leaders.
 ///
-/// Each step improves one of these and worsens none before it, so the search ends. It ends where no
-/// step applies, so a plan for its result is empty, unless the moves have freed needed disk space.
+/// Each step improves one of these goals and worsens no earlier one, so the search terminates. It
+/// runs until no step applies, so planning again after the moves gives an empty plan, unless they
+/// have freed needed disk space.
 pub(super) fn rebalance(brokers: &[Broker], partitions: &[Partition]) -> Vec<Move> {
     let mut layout = Layout::new(brokers, partitions);
     while replicas::spread_over_racks(&mut layout)

@@ -6,13 +6,13 @@ use std::collections::HashSet;
 use super::TOLERANCE_BYTES_MIN;
 use super::layout::Layout;
 
-/// Brokers may differ by a tenth of their mean size.
+/// The brokers' total sizes may differ by a tenth of their mean.
 const TOLERANCE_DIVISOR: u64 = 10;
-/// A step copies at most this many bytes for each byte by which it evens out two brokers.
+/// A step may copy at most this many bytes for each byte by which it balances two brokers.
 const COPIED_PER_GAINED_MAX: u64 = 4;
 
-/// Moves replicas out of racks that have several of a partition. As in Kafka, racks are only
-/// meaningful if all brokers have one.
+/// Moves replicas out of racks that hold several replicas of one partition. As in Kafka, racks
+/// count only if all brokers have one.
 pub(super) fn spread_over_racks(layout: &mut Layout) -> bool {
     let targets = layout.targets();
     if !targets.iter().all(|broker| layout.has_rack(*broker)) {
@@ -43,7 +43,8 @@ pub(super) fn even_counts(layout: &mut Layout) -> bool {
         let surplus = count(layout, from) - count(layout, to);
         let bytes = |broker| layout.load(broker).bytes;
         let share = bytes(from).saturating_sub(bytes(to)) / surplus;
-        // Each topic is spread too, so that a new broker does not get only idle partitions.
+        // Prefer a topic that `from` has more of, so that a new broker does not get only idle
+        // partitions.
         let best = candidates(layout, from, to).max_by_key(|partition| {
             let of_topic = |broker| layout.replicas_of_topic(*partition, broker);
             let misfit = layout.bytes(*partition).abs_diff(share);
@@ -53,8 +54,9 @@ pub(super) fn even_counts(layout: &mut Layout) -> bool {
     })
 }
 
-/// Exchanges large replicas for small ones. It starts above the tolerance and continues to half of
-/// it, so that new records do not cause the next rebalance at once.
+/// Balances bytes by swapping large replicas for small ones. It starts when brokers differ by more
+/// than the tolerance and continues to half of it, so that new records do not call for another
+/// rebalance at once.
 pub(super) fn even_bytes(layout: &mut Layout) -> bool {
     let bytes = |layout: &Layout, broker| layout.load(broker).bytes;
     let targets = layout.targets();
@@ -68,7 +70,7 @@ pub(super) fn even_bytes(layout: &mut Layout) -> bool {
     has_changed
 }
 
-/// A partition that moves from one broker to another, and perhaps one that moves back.
+/// A partition to move from one broker to another, and optionally one to move the opposite way.
 type Step = (usize, Option<usize>);
 
 /// Applies steps between brokers whose `measure` differs by more than `tolerance`, the most

@@ -6,8 +6,8 @@
 //! failure   200, with the status in the headers
 //! ```
 //!
-//! A call takes the path of OTLP over HTTP, and has that route's HTTP status until [`finish`]
-//! turns it into a gRPC status.
+//! A call is handled by the same code as OTLP over HTTP. Its response has an HTTP status until
+//! [`finish`] converts that to a gRPC status.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
@@ -29,12 +29,12 @@ use super::route::{Route, header};
 const GRPC: &str = "application/grpc";
 pub(super) const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
-/// What `grpc-message` escapes, besides all that is not ASCII.
+/// The characters to percent-encode in `grpc-message`, in addition to non-ASCII ones.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
-/// Clients accept 8 KiB of headers, and escaping can triple a message.
+/// The limit for `grpc-message`. Clients accept 8 KiB of headers, and escaping can triple it.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// The status codes of gRPC that calls end with.
+/// The gRPC status codes that this server returns.
 #[derive(Clone, Copy)]
 enum Code {
     Ok = 0,
@@ -50,8 +50,8 @@ enum Code {
 }
 
 impl Code {
-    /// Exporters retry after `DeadlineExceeded` and `Unavailable`. OTLP makes `ResourceExhausted`
-    /// final unless it has a `RetryInfo`.
+    /// Maps an HTTP status to a gRPC code. Exporters retry after `DeadlineExceeded` and
+    /// `Unavailable`. In OTLP, `ResourceExhausted` is not retried unless it has a `RetryInfo`.
     fn of(status: StatusCode, rejection: &Rejection) -> Code {
         match status.as_u16() {
             400 => Code::InvalidArgument,
@@ -67,12 +67,12 @@ impl Code {
     }
 }
 
-/// The route of a call, or else the response to it. `is_enabled` says whether the listener is one
-/// for gRPC.
+/// Returns the route of a gRPC call, or an error response. `is_enabled` is true if the listener is
+/// configured for gRPC.
 pub fn route<B>(request: &Request<B>, is_enabled: bool) -> Result<Route, Box<Response<Body>>> {
     let media_type = header(request.headers(), &CONTENT_TYPE);
     if ![GRPC, "application/grpc+proto"].contains(&media_type.as_str()) {
-        // Other clients would take the 200 of a failed call for a success.
+        // Use an HTTP error: non-gRPC clients would mistake a failed call's 200 for success.
         let reason = format!("HTTP/2 is only for {GRPC}; send other requests in HTTP/1.1");
         return Err(Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason)));
     }
@@ -94,8 +94,8 @@ pub fn route<B>(request: &Request<B>, is_enabled: bool) -> Result<Route, Box<Res
     }
 }
 
-/// Reads the prefix of the call's message, and returns the message's codec. `offered` is that of
-/// `grpc-encoding`, which a client need not use.
+/// Reads the five-byte prefix of a gRPC message, and returns the message's codec. `offered` is the
+/// codec named in `grpc-encoding`, which the client need not use.
 pub(super) async fn read_prefix(
     upload: &mut Upload,
     offered: Option<Compression>,
@@ -125,7 +125,7 @@ pub(super) fn success(signal: Signal, rejected: Option<Rejected>) -> Response<Bo
     respond_with(StatusCode::OK, GRPC, body)
 }
 
-/// The response has the rejection's HTTP status, and carries the rejection to [`finish`].
+/// Builds a response with the rejection's HTTP status, and attaches the rejection for [`finish`].
 pub(super) fn refusal(rejection: Rejection) -> Response<Body> {
     let mut response = respond_with(rejection.status, GRPC, Empty::new().boxed_unsync());
     response.extensions_mut().insert(rejection);
@@ -162,7 +162,7 @@ pub fn finish(mut response: Response<Body>) -> Response<Body> {
             "grpc-status-details-bin",
             BASE64_STANDARD_NO_PAD.encode(details),
         );
-        // Python's exporter looks only here.
+        // Python's exporter reads the retry delay only from this header.
         put(
             "google.rpc.retryinfo-bin",
             BASE64_STANDARD_NO_PAD.encode(info),

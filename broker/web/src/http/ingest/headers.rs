@@ -1,14 +1,14 @@
-//! The request headers that `?headers=NAME,NAME` keeps as record headers.
+//! Selects the request headers that `?headers=NAME,NAME` copies into record headers.
 
 use hyper::header::{HeaderMap, HeaderName};
 
 use super::response::Rejection;
 
 const NAMES_MAX: usize = 16;
-/// The most bytes in the names and values, which each record of the request repeats.
+/// The maximum total size of the names and values, which are copied into every record.
 const BYTES_MAX: usize = 8 << 10;
-/// Parts of the names of headers with credentials. A proxy may add such a header, so the sender
-/// must not be able to copy it into a topic.
+/// Substrings that mark a header name as holding credentials. A proxy may add such a header, so the
+/// sender must not be able to copy it into a topic.
 const CREDENTIALS: [&str; 14] = [
     "accesskey",
     "apikey",
@@ -26,10 +26,11 @@ const CREDENTIALS: [&str; 14] = [
     "token",
 ];
 
-/// Each name as the URL spells it, with a value.
+/// The selected headers as pairs of name and value. Names are spelt as in the URL.
 pub(super) type Kept = Vec<(String, Vec<u8>)>;
 
-/// `lists` are the values of the parameter. A header that the request lacks is left out.
+/// Returns the request headers named in `lists`, the values of the `headers` parameter. Names that
+/// the request lacks are skipped.
 pub(super) fn kept<'l>(
     lists: impl Iterator<Item = &'l str>,
     request: &HeaderMap,

@@ -1,6 +1,6 @@
 //! Logs the OTLP items and samples that were rejected, because some senders do not report that.
 //!
-//! The first loss of a topic is logged at once. Further ones are summed up once per interval.
+//! A topic's first rejection is logged at once. Later ones are logged as one total per interval.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,5 @@
-//! Bounds the memory of all requests that write records. A request that finds none waits for it.
+//! Bounds the memory of all ingest requests. A request waits if no memory is available. To avoid
+//! deadlock, no request waits for a pool from which it already holds memory:
 //!
 //! No request waits for a pool of which it holds a part:
 //! - **Bodies** have a pool for those up to 1 MiB and one for larger ones, so that slow uploads do
@@ -32,23 +33,23 @@ use super::response::Rejection;
 
 /// The pools count in units of this many bytes.
 const UNIT_BYTES: usize = 1024;
-/// The time for a whole body. No pause in it may be longer than [`REQUEST_TIME_MAX`].
+/// The time limit for receiving a whole body. No pause in it may exceed [`REQUEST_TIME_MAX`].
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(120);
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
-/// The stack of a thread that converts, and the state of its codecs.
+/// The memory reserved for a conversion thread's stack and codec state.
 const THREAD_BYTES: usize = 4 << 20;
-/// The smallest estimate.
+/// The lower bound for the estimated size of a decompressed body.
 const ESTIMATE_BYTES_MIN: usize = 1 << 20;
 const SMALL_BODY_BYTES: usize = 16 << 10;
 const MEDIUM_BODY_BYTES: usize = 1 << 20;
 
 pub(super) struct Converted {
     pub batches: Batches,
-    /// The hash of the body, if an equal one is a retry.
+    /// The hash of the body, set only if an identical body can be assumed to be a retry.
     pub hash: Option<u64>,
-    /// The OTLP items or samples that were left out.
+    /// The OTLP items or remote write samples that were rejected.
     pub rejected: Option<Rejected>,
-    /// Only remote write counts these.
+    /// The counts of accepted data. Only remote write sets them.
     pub accepted: Accepted,
 }
 
@@ -58,18 +59,18 @@ pub(super) struct Memory {
     medium_bodies: Arc<Semaphore>,
     large_bodies: Arc<Semaphore>,
     conversions: Arc<Semaphore>,
-    /// Conversions only compute, so more threads than cores would gain nothing.
+    /// Limits concurrent conversions. They are CPU-bound, so more threads than cores do not help.
     threads: Arc<Semaphore>,
 }
 
-/// A body that the client has yet to send.
+/// A request body that has not been read yet.
 pub(super) struct Upload {
     body: Incoming,
     /// Whether the client waits for `100 Continue`, which the first read sends.
     is_withheld: bool,
-    /// Bytes that have arrived behind a prefix.
+    /// Bytes that were received with the prefix, but not consumed yet.
     ahead: Bytes,
-    /// The length that a prefix has declared for the rest of the body.
+    /// The length of the rest of the body, as declared by its gRPC prefix.
     length: Option<usize>,
 }
 
@@ -89,7 +90,7 @@ impl Upload {
         }
     }
 
-    /// Takes the first bytes off the body. `None` if it is shorter.
+    /// Consumes and returns the first `BYTES` bytes, or `None` if the body is shorter.
     pub async fn prefix<const BYTES: usize>(&mut self) -> Result<Option<[u8; BYTES]>, Rejection> {
         let (mut prefix, deadline) = ([0; BYTES], Instant::now() + REQUEST_TIME_MAX);
         for byte in &mut prefix {
@@ -107,7 +108,7 @@ impl Upload {
         self.length = Some(bytes);
     }
 
-    /// At least one byte, or `None` at the end of the body.
+    /// Returns the next non-empty chunk of the body, or `None` at its end.
     async fn next(&mut self, deadline: Instant) -> Result<Option<Bytes>, Rejection> {
         self.is_withheld = false;
         let deadline = deadline.min(Instant::now() + REQUEST_TIME_MAX);
@@ -126,13 +127,13 @@ impl Upload {
         Ok(Some(data))
     }
 
-    /// Reads the rest of a rejected body. Most clients read no response until they have sent all.
+    /// Drains a rejected body, because most clients read no response until they have sent it all.
     pub async fn discard(self) {
         self.discard_within(DISCARD_TIME_MAX).await;
     }
 
-    /// A sender that is to retry has as long as for an accepted body, or it would miss the
-    /// response.
+    /// Drains a rejected body. After a 503, the sender gets the full upload time, since it would
+    /// otherwise miss the response that makes it retry.
     pub async fn discard_after(self, rejection: &Rejection) {
         match rejection.status {
             StatusCode::SERVICE_UNAVAILABLE => self.discard_within(UPLOAD_TIME_MAX).await,
@@ -161,7 +162,7 @@ impl Memory {
             medium_bodies: pool(largest.min(share)),
             large_bodies: pool((2 * share).clamp(largest, 2 * largest)),
             threads: Arc::new(Semaphore::new((cores + 1).min(share / THREAD_BYTES + 1))),
-            // Batches that wait for a commit leave room for the largest conversion.
+            // Add headroom, so that the largest conversion fits while batches await their commit.
             conversions: pool((EXPANSION_MAX + 2) * config.decompressed_bytes_max),
         }
     }
@@ -224,8 +225,8 @@ impl Memory {
         Err(Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, reason))
     }
 
-    /// Converts a body on a blocking thread. `convert` gets the limit for the decompressed body.
-    /// Returns the batches, and their memory.
+    /// Converts a body on a blocking thread. `convert` is passed the size limit for the
+    /// decompressed body. Returns the batches and their memory reservation.
     pub async fn convert(
         &self,
         body: &Arc<Received>,
@@ -244,14 +245,15 @@ impl Memory {
         loop {
             let bytes = (EXPANSION_MAX + 1) * limit;
             let reserved = reserve(&self.conversions, bytes).await?;
-            // The budget bounds the number of large ones, which may wait long for it.
+            // Large conversions take no thread permit: the memory budget already limits their
+            // number, and they may wait a long time for it.
             let is_small = bytes + fixed_bytes <= BUDGET.limit() / 8;
             let thread = reserve(&self.threads, usize::from(is_small)).await?;
             let working = timeout(REQUEST_TIME_MAX, BUDGET.reserve(bytes + fixed_bytes)).await;
             let working = working.unwrap_or_else(|_| Err(BUDGET.busy(bytes)));
             let working = working.and_then(|it| check_allocatable(limit).map(|()| it));
             let reserved = (reserved, working.map_err(lacking)?);
-            // The thread owns the memory, because it runs on if the client disconnects.
+            // Move the reservations into the thread, which keeps running if the client disconnects.
             let (body, convert) = (Arc::clone(body), Arc::clone(&convert));
             let converting = spawn_blocking(move || {
                 let _thread = thread;
@@ -291,7 +293,7 @@ async fn reserve(pool: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePe
     }
 }
 
-/// Senders drop their records after 400 or 413, and retry after 503.
+/// Reports a memory shortage as 503, which senders retry. After 400 or 413 they drop records.
 pub(super) fn lacking(shortage: impl std::fmt::Display) -> Rejection {
     Rejection::unavailable(format!("nothing was written: {shortage}"))
 }

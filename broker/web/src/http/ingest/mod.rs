@@ -1,11 +1,11 @@
 //! The routes that write records: `POST /topics/TOPIC`, OTLP's `POST /v1/{logs,traces,metrics}` and
 //! its gRPC services, and Prometheus' `POST /api/v1/write`.
 //!
-//! A request is authorized and throttled as Produce is. Its body is received and converted to
+//! A request is authorized and throttled like Produce. Its whole body is received and converted to
 //! batches before the first one is appended, and the response waits for all commits. A 4xx status
-//! therefore means that nothing was written. After a 503, any part may have been. Only OTLP and
-//! remote write can succeed in part. Their responses then count the items that were rejected, and
-//! that of remote write has the status 400.
+//! therefore means that nothing was written. After a 503, any part may have been written. Only OTLP
+//! and remote write can partly succeed. Their responses then count the rejected items, and remote
+//! write responds with status 400.
 
 pub(super) mod grpc;
 mod headers;
@@ -40,9 +40,9 @@ use writer::Writer;
 
 pub(super) use route::Route;
 
-/// The client id by which quotas know these requests.
+/// The client id under which ingest requests are charged to quotas.
 const CLIENT_ID: &str = "http";
-/// A client that is further over its quota gets 429 instead of a pause.
+/// The longest throttling delay. A client that would have to wait longer gets 429 instead.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Ingest {
@@ -51,7 +51,7 @@ pub(super) struct Ingest {
     producer: Producer,
     hasher: RandomState,
     recent: Mutex<retries::RecentCommits>,
-    /// Held while a topic is created, so that its first requests create it once.
+    /// Held while creating a topic, so that concurrent requests create it only once.
     creating: Mutex<()>,
 }
 
@@ -67,7 +67,7 @@ impl Ingest {
         }
     }
 
-    /// `admit` is called once the caller is known to be allowed to write.
+    /// Handles an ingest request. Calls `admit` once the caller is authorized to write.
     pub async fn respond(
         &self,
         broker: &Arc<Broker>,
@@ -108,7 +108,7 @@ impl Ingest {
     }
 }
 
-/// Answers a request in HTTP/1 that has reached a listener for gRPC.
+/// Rejects an HTTP/1 request that was sent to a gRPC listener.
 pub(super) async fn refuse_http_1(
     route: Option<Route>,
     request: Request<Incoming>,
@@ -134,8 +134,8 @@ fn authorize(broker: &Broker, rights: &Rights, topic: &str) -> Result<(), Reject
     }
 }
 
-/// Makes a client wait for what its earlier requests have used beyond its quotas. Pausing its
-/// connection, as for Produce, would not do: curl opens a new one for each request.
+/// Delays or rejects a request if the client's earlier ones exceeded its quotas. Pausing the
+/// connection, as for Produce, would not work: curl opens a new one for each request.
 async fn throttle(account: &Account) -> Result<(), Rejection> {
     account.charge(Quota::ProducedBytes, 0.0);
     account.charge(Quota::RequestTime, 0.0);
@@ -147,7 +147,7 @@ async fn throttle(account: &Account) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// See [`Upload::discard`].
+/// Drains the body of a rejected request; see [`Upload::discard`].
 pub(super) async fn discard(headers: &hyper::HeaderMap, body: Incoming) {
     Upload::new(headers, body).discard().await;
 }

@@ -1,7 +1,7 @@
 //! The headers and status codes of Prometheus' remote write 1.0 and 2.0.
 //!
 //! A sender retries after 5xx, may retry after 429, and drops its samples after any other 4xx. A
-//! request of which only a part was written gets 400, and the counts in the response's headers.
+//! partly written request gets 400, with the written counts in the response headers.
 
 use http_body_util::{BodyExt, Empty};
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName};
@@ -15,7 +15,8 @@ use super::route::{PROTOBUF, header, unsupported};
 const V1: &str = "prometheus.WriteRequest";
 const V2: &str = "io.prometheus.write.v2.Request";
 
-/// The version that `Content-Type` names. As in Prometheus, missing headers mean 1.0 and Snappy.
+/// Returns the protocol version named by `Content-Type`. As in Prometheus, missing headers mean 1.0
+/// and Snappy.
 pub(super) fn negotiate(headers: &HeaderMap) -> Result<Version, Rejection> {
     let encoding = header(headers, &CONTENT_ENCODING);
     if !["", "snappy"].contains(&encoding.as_str()) {
@@ -55,7 +56,7 @@ pub(super) fn success(written: &Written) -> Response<Body> {
 
 pub(super) fn refusal(rejection: &Rejection) -> Response<Body> {
     let status = match rejection.status {
-        // A retry may succeed.
+        // Report a timeout as 503, so that the sender retries.
         StatusCode::REQUEST_TIMEOUT => StatusCode::SERVICE_UNAVAILABLE,
         status => status,
     };

@@ -23,19 +23,19 @@ use crate::monitoring::{JSON, Problem};
 
 const REST_PROXY: &str = "application/vnd.kafka.v2+json";
 pub(super) const UNKNOWN_TOPIC: u16 = 40401;
-/// A REST Proxy response is rendered in pieces of so many records, as the client reads it.
+/// A REST Proxy response is rendered lazily, in frames of this many records.
 const OFFSETS_PER_FRAME: usize = 256;
 
-/// The records of a request, all committed.
+/// The result of a request whose records are all committed.
 pub(super) struct Written {
     pub topic: Arc<str>,
     /// The offsets of each partition's batches.
     pub offsets: BTreeMap<i32, Vec<Range<i64>>>,
     /// The partition of each record of a REST Proxy request.
     pub order: Vec<i32>,
-    /// The OTLP items or samples that were left out.
+    /// The OTLP items or remote write samples that were rejected.
     pub rejected: Option<Rejected>,
-    /// Only remote write counts these.
+    /// The counts of accepted data. Only remote write sets them.
     pub accepted: Accepted,
 }
 
@@ -62,7 +62,7 @@ impl Rejection {
         Rejection::new(StatusCode::BAD_REQUEST, reason)
     }
 
-    /// OTLP exporters retry after 503, but not after 500.
+    /// A retriable error with status 503. OTLP exporters do not retry after 500.
     pub(super) fn unavailable(reason: impl Into<String>) -> Rejection {
         Rejection::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     }
@@ -176,7 +176,7 @@ fn summary(written: &Written) -> Value {
     })
 }
 
-/// The partition and offset of each record, in the order of the request.
+/// Streams the REST Proxy response: each record's partition and offset, in request order.
 fn offsets(written: Written) -> Body {
     let partitions = written.offsets.into_iter();
     let mut left: BTreeMap<_, _> = partitions

@@ -1,6 +1,6 @@
-//! Recognizes a request of OTLP or remote write that its sender repeats, so that the partitions
-//! that have committed its records do not get them again. These have their own times, so an equal
-//! body is never new data.
+//! Deduplicates retried OTLP and remote write requests, so that partitions that have committed the
+//! records do not get them again. These records carry their own timestamps, so an identical body is
+//! never new data.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use tokio::time::Instant;
 const COMMITS_MAX: usize = 65_536;
 const AGE_MAX: Duration = Duration::from_secs(300);
 
-/// The hash of a body with its topic, and a partition.
+/// A hash of the request body and topic, and a partition index.
 type Key = (u64, i32);
 
-/// True once the records are committed. An attempt holds the lock.
+/// True once the records are committed. The request that is appending them holds the lock.
 pub(super) type Commit = Arc<Mutex<bool>>;
 
 #[derive(Default)]

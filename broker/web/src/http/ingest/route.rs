@@ -15,7 +15,7 @@ use super::{grpc, remote_write};
 use crate::monitoring::{ApiRequest, JSON};
 
 pub(super) const PROTOBUF: &str = "application/x-protobuf";
-/// Each part of a key's path takes another pass over a record.
+/// The most segments in a key's path. Each one costs another pass over the record.
 const KEY_DEPTH_MAX: usize = 8;
 const REST_PROXY: &str = "application/vnd.kafka.";
 
@@ -29,7 +29,7 @@ pub enum Route {
     RemoteWrite,
 }
 
-/// What a request asks for.
+/// A parsed ingest request: where to write the records, and how to decode the body.
 #[derive(Clone)]
 pub(super) struct Wanted {
     pub topic: String,
@@ -46,7 +46,7 @@ pub(super) enum Payload {
 }
 
 impl Wanted {
-    /// For a route whose topic is a setting.
+    /// The constructor for routes whose topic comes from a broker setting.
     fn new(topic: String, payload: Payload, codec: Option<Compression>) -> Wanted {
         Wanted {
             topic,
@@ -59,7 +59,7 @@ impl Wanted {
 }
 
 impl Route {
-    /// `None` for a request to any other route.
+    /// Returns the ingest route of a request, or `None` if it is not an ingest request.
     pub fn of<B>(request: &Request<B>) -> Option<Route> {
         let media_type = || header(request.headers(), &CONTENT_TYPE);
         let signal = match request.uri().path().trim_matches('/') {

@@ -1,4 +1,4 @@
-//! Takes an authorized request from its body to its commit, and creates its topic if necessary.
+//! Receives, converts and appends the body of an authorized request. Creates the topic if needed.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use super::memory::{Converted, Received, Upload};
 use super::response::{Rejection, Written};
 use super::route::{Payload, Wanted};
 
-/// Long enough for a leader election.
+/// How long a request waits for its commit. This is long enough for a leader election.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The most partitions that one request appends to at a time.
 const PARTITIONS_AT_ONCE: usize = 64;
@@ -62,7 +62,7 @@ impl Writer<'_> {
             accepted,
         } = converted;
         drop(body);
-        // A compressed body counts with the size that it has in the log.
+        // Also charge the growth, so that a compressed body counts with its size in the log.
         let growth = batches.bytes.saturating_sub(sent_bytes);
         self.account.charge(Quota::ProducedBytes, growth as f64);
         let hash = hash.map(|it| self.ingest.hasher.hash_one((it, topic.topic_id, count)));
@@ -81,15 +81,15 @@ impl Writer<'_> {
         self.broker.node.topics.by_name(&self.wanted.topic)
     }
 
-    /// The topic, if another broker has created it a moment ago.
+    /// Looks up the topic after catching up on metadata, in case another broker just created it.
     async fn latest_topic(&self) -> Result<Option<Arc<TopicHandle>>, Rejection> {
         let caught_up = self.broker.node.catch_up().await;
         caught_up.map_err(|refusal| Rejection::unavailable(refusal.message))?;
         Ok(self.topic())
     }
 
-    /// Creates the topic if a Kafka producer's request for its metadata would, and if it would
-    /// accept the body.
+    /// Auto-creates the topic, under the same conditions as for a Kafka producer's Metadata
+    /// request, and only if the new topic would accept the body.
     async fn create(&self, body: &Arc<Received>) -> Result<Arc<TopicHandle>, Rejection> {
         let (node, name) = (&self.broker.node, &self.wanted.topic);
         if let Some(topic) = self.latest_topic().await? {
@@ -145,7 +145,8 @@ impl Writer<'_> {
             return Err(Error::UnknownPartition(reason).into());
         }
         let mut rules = validation_rules(config, i16::MAX);
-        // Each record repeats its resource. All Kafka clients read gzip without an add-on.
+        // Compress OTLP by default, because each record repeats its resource attributes. All Kafka
+        // clients read gzip without an add-on.
         if rules.compression.is_none()
             && matches!(wanted.payload, Payload::Records(Format::Otlp(..)))
         {
@@ -185,17 +186,18 @@ impl Writer<'_> {
         let mut appends = stream::iter(batches.by_partition)
             .map(|(index, batches)| async move {
                 let commit = match hash {
-                    // Log records have no keys, so a retry may choose another partition.
+                    // Ignore the partition for logs: they have no keys, so a retry may pick
+                    // another.
                     Some(hash) => {
                         let key = (hash, if is_of_logs { -1 } else { index });
                         self.ingest.recent.lock().await.commit(key, Instant::now())
                     }
                     None => Default::default(),
                 };
-                // A retry waits for the first attempt, if that is still under way.
+                // The lock makes a retry wait for an earlier attempt that is still running.
                 let mut is_committed = commit.lock().await;
                 if *is_committed {
-                    // The responses of these routes have no offsets.
+                    // Skip the duplicate. OTLP and remote write responses need no offsets.
                     return (index, Ok(Vec::new()));
                 }
                 let producing = producer.produce(node, topic, index, &batches, deadline, memory);

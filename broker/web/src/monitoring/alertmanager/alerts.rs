@@ -1,4 +1,4 @@
-//! The firing alerts, posted or not, alone and in their groups.
+//! Lists the firing alerts, including posted ones, either flat or by notification group.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub(super) async fn list(broker: &Broker, request: &ApiRequest) -> Result<Answer
 pub(super) async fn groups(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
     let wants_muted = flag(request, "muted")?;
     let mut found = Selection::of(broker, request).await?;
-    // Unlike in the plain list, an alert names only the receivers that were asked for.
+    // Unlike in the flat list, each alert lists only the receivers that match the request.
     for alert in &mut found.alerts {
         alert.groups.retain(|it| is_wanted(it, &found.receiver));
     }
@@ -54,7 +54,7 @@ pub(super) async fn groups(broker: &Broker, request: &ApiRequest) -> Result<Answ
 }
 
 struct Selection {
-    /// In the order of their fingerprints, and of any receiver.
+    /// The alerts, sorted by fingerprint and not yet filtered by receiver.
     alerts: Vec<Firing>,
     /// The pattern for the receiver's name, if there is one.
     receiver: Vec<Matcher>,
@@ -102,7 +102,7 @@ impl Selection {
             Some((posting, ends_at)) => {
                 (posting.updated_at, *ends_at, posting.generator_url.clone())
             }
-            // As if it had just been sent to an Alertmanager.
+            // For an alert that was not posted, use the times it would have if posted just now.
             None => {
                 let url = format!("{}/{}", self.external_url, view::fragment(change, now_ms));
                 (now_ms, now_ms + REFRESHED_FOR_MS, url)

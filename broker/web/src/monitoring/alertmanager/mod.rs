@@ -1,5 +1,6 @@
-//! Alertmanager's API v2, for Prometheus, amtool and other clients of an Alertmanager. The
-//! notifier's broker answers. An error is a JSON string, as those clients expect.
+//! Alertmanager's API v2, for Prometheus, amtool and other Alertmanager clients. Requests are
+//! handled by the broker that runs the notifier. An error is a JSON string, as those clients
+//! expect.
 
 mod alerts;
 mod posting;
@@ -23,9 +24,9 @@ use super::silences::check_size;
 use super::{Answer, ApiRequest, JSON, Problem, json};
 pub(super) use posting::post;
 
-/// amtool warns unless this is its own version.
+/// The Alertmanager version to report. amtool warns if it differs from its own.
 const LIKE_VERSION: &str = "0.25.0";
-/// How long the notifier's broker may take. Prometheus gives up after 10 s.
+/// The timeout for the broker that runs the notifier. Prometheus gives up after 10 s.
 const TIME_MAX: Duration = Duration::from_secs(8);
 
 /// Answers `/api/v2/…`.
@@ -47,7 +48,7 @@ async fn route(
     request: &ApiRequest,
 ) -> Result<Answer, Problem> {
     let method = request.method.as_str();
-    // A POST may have to create the notifier first.
+    // POST handlers forward the request themselves, as they may have to create the notifier first.
     if method != "POST"
         && let Some(answer) = elsewhere(broker, request, TIME_MAX).await?
     {
@@ -78,7 +79,7 @@ fn receivers(broker: &Broker) -> Result<Answer, Problem> {
 
 fn status(broker: &Broker) -> Result<Answer, Problem> {
     json(&json!({
-        // This is about Alertmanager's gossip. To a client, all brokers are one instance.
+        // Report Alertmanager's gossip as disabled: to a client, all brokers are one instance.
         "cluster": { "status": "disabled", "peers": [] },
         "config": { "original": outline(&broker.notifier.receivers()) },
         "uptime": Time::new(broker.meters.started_at_ms),
@@ -93,7 +94,8 @@ fn status(broker: &Broker) -> Result<Answer, Problem> {
     }))
 }
 
-/// A standby has only the built-in alerts, and hands back only the silences that are new.
+/// Fails with 503 while a standby replaces the notifier. A standby has only the built-in alerts,
+/// and of its silences only new ones are passed back to the notifier.
 fn refuse_on_standby(broker: &Broker) -> Result<(), Problem> {
     match broker.notifier.standby_broker() {
         Some(_) => Err(Problem::unavailable(
@@ -103,7 +105,7 @@ fn refuse_on_standby(broker: &Broker) -> Result<(), Problem> {
     }
 }
 
-/// The matchers of the parameters `filter`.
+/// Parses the matchers in all `filter` parameters.
 fn filter(request: &ApiRequest) -> Result<Vec<Matcher>, Problem> {
     let texts = request.parameters.iter().filter(|it| it.0 == "filter");
     let matchers = matchers(&Vec::from_iter(texts.map(|it| it.1.clone())));
@@ -117,12 +119,12 @@ fn matchers(texts: &[String]) -> Result<Vec<Matcher>, String> {
     Ok(lists.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
-/// A value as the text of a matcher has it.
+/// Quotes and escapes a value for use in a matcher.
 fn quoted(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', r"\\").replace('"', "\\\""))
 }
 
-/// A parameter that is true by default.
+/// Parses a boolean parameter that defaults to true.
 fn flag(request: &ApiRequest, name: &str) -> Result<bool, Problem> {
     match request
         .parameter(name)
@@ -138,13 +140,13 @@ fn flag(request: &ApiRequest, name: &str) -> Result<bool, Problem> {
 }
 
 fn body<T: DeserializeOwned>(request: &ApiRequest, expected: &str) -> Result<T, Problem> {
-    // A forwarded request loses its invalid UTF-8 in the same way.
+    // Replace invalid UTF-8 instead of failing, as forwarding a request does too.
     let text = String::from_utf8_lossy(&request.body);
     let read = serde_json::from_str(text.trim_start_matches('\u{feff}'));
     read.map_err(|error| Problem::bad_request(format!("the body is not {expected}: {error}")))
 }
 
-/// Go's clients write a missing time as the year 1.
+/// Deserialises an optional time. Year 1 means none, because Go's clients send that for no time.
 fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i64>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
     let read = |text: String| match read_timestamp(&text) {

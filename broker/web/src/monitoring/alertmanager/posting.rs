@@ -1,4 +1,4 @@
-//! `POST /api/v2/alerts`, and the same in version 1.
+//! `POST /api/v2/alerts` and `POST /api/v1/alerts`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ struct Alert {
     generator_url: Option<String>,
 }
 
-/// To Go, null is the empty string.
+/// Labels or annotations. As in Go, a null value is read as the empty string.
 type Texts = BTreeMap<String, Option<String>>;
 
 impl From<Alert> for Posted {
@@ -51,7 +51,8 @@ impl From<Alert> for Posted {
     }
 }
 
-/// Prometheus does not retry before its next resend, so a request waits through an election.
+/// Stores posted alerts. It retries for up to `TIME_MAX` to outlast a leader election, because
+/// Prometheus does not retry before its next resend.
 pub(in crate::monitoring) async fn post(
     broker: &Arc<Broker>,
     request: &ApiRequest,
@@ -81,7 +82,7 @@ async fn attempt(
     alerts: &Arc<[Posted]>,
 ) -> Result<Answer, Problem> {
     need_notifier(broker).await?;
-    // A leader that has vanished must leave time for its successor.
+    // Forward with half the timeout, so that there is time to retry if the leader has failed.
     if let Some(answer) = elsewhere(broker, request, TIME_MAX / 2).await? {
         return Ok(answer);
     }

@@ -17,7 +17,7 @@ use crate::monitoring::reply::Items;
 use crate::monitoring::silences::{TOO_MANY, check_bounds, kept, unknown};
 use crate::monitoring::{Answer, ApiRequest, Problem, json};
 
-/// Clients need a UUID. It ends with the silence's number.
+/// Clients require silence ids to be UUIDs, so an id is this prefix plus the silence's number.
 const UUID_PREFIX: &str = "00000000-0000-4000-8000-";
 
 #[derive(Deserialize)]
@@ -52,7 +52,7 @@ impl NewSilence {
             by: self.created_by.unwrap_or_default(),
             comment: self.comment.unwrap_or_default(),
         };
-        // Alertmanager takes any negative matcher for a bound.
+        // As in Alertmanager, any negative matcher counts as restricting the silence.
         if silence.is_boundless() && silence.matchers.iter().all(is_equal) {
             return Err("needs a matcher that does not match the empty string".to_owned());
         }
@@ -64,7 +64,7 @@ impl NewSilence {
 impl NewMatcher {
     fn text(&self) -> Result<String, String> {
         let name = &self.name;
-        // The stored form of a matcher could not be read back.
+        // Reject names that could not be parsed back from the matcher's stored form.
         if name.is_empty() || name.contains(['=', '!']) || name.trim() != name {
             return Err(format!("{name:?} is not a label name"));
         }
@@ -81,7 +81,7 @@ impl NewMatcher {
     }
 }
 
-/// `GET /api/v2/silences`: the active ones that end first, the pending ones, then the expired ones.
+/// `GET /api/v2/silences`: lists active silences (earliest end first), then pending, then expired.
 pub(super) async fn list(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
     let (filter, all) = (filter(request)?, kept(broker).await?);
     let (now_ms, mut found) = (clock::now_ms(), Vec::new());
@@ -164,7 +164,7 @@ fn to_json(id: u64, silence: &Silence, now_ms: i64) -> Value {
             "isEqual": is_equal(matcher),
         })
     });
-    // A silence may have been ended before its start.
+    // Clamp the start, because a silence may have been ended before it started.
     let starts_at = silence.starts_at.min(silence.ends_at);
     json!({
         "id": uuid(id),
@@ -172,7 +172,7 @@ fn to_json(id: u64, silence: &Silence, now_ms: i64) -> Value {
         "matchers": Vec::from_iter(matchers),
         "startsAt": Time::new(starts_at),
         "endsAt": Time::new(silence.ends_at),
-        // Clients require it, but the time of a change is not stored.
+        // Clients require this field. The time of a change is not stored, so use the start.
         "updatedAt": Time::new(starts_at.min(now_ms)),
         "createdBy": silence.by,
         "comment": silence.comment,

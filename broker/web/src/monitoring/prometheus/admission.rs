@@ -1,4 +1,4 @@
-//! Puts all work for a request under the limit of concurrent queries, from its parsing on.
+//! Applies the limit on concurrent queries to all work for a request, including its parsing.
 
 use streamgauge_node::services::Broker;
 use streamgauge_results::promql::{PromqlError, QueryPermit};
@@ -6,15 +6,15 @@ use streamgauge_results::promql::{PromqlError, QueryPermit};
 use super::{Failure, TIME_MAX};
 use crate::monitoring::{Answer, ApiRequest, Problem, alerts};
 
-/// Where a request is answered.
+/// The result of admission: a permit and the parsed request, or another broker's response.
 pub(super) enum Admitted<T> {
     Here(QueryPermit, T),
-    /// By the broker that has the notifier, and so the alerts. It can read all results too.
+    /// The response of the broker that runs the notifier, which has both alerts and results.
     Elsewhere(Answer),
 }
 
-/// Waits for a permit, and parses on a blocking thread: regular expressions can take long to
-/// compile, and much memory.
+/// Waits for a permit, and parses on a blocking thread, since compiling regular expressions can
+/// take much time and memory. A request that reads alerts is forwarded to the notifier's broker.
 pub(super) async fn admit<T: Send + 'static>(
     broker: &Broker,
     request: &ApiRequest,
@@ -26,7 +26,7 @@ pub(super) async fn admit<T: Send + 'static>(
     if !names_alerts(&parsed) {
         return Ok(Admitted::Here(permit, parsed));
     }
-    // A request that waits for another broker must not hold up those that this one can answer.
+    // Release the permit while forwarding, so that local requests are not blocked.
     drop((permit, parsed));
     if let Some(answer) = alerts::elsewhere(broker, request, TIME_MAX).await? {
         return Ok(Admitted::Elsewhere(answer));
@@ -36,7 +36,8 @@ pub(super) async fn admit<T: Send + 'static>(
     Ok(Admitted::Here(permit, parsed))
 }
 
-/// The thread keeps the permit, because it runs on if the client disconnects.
+/// Runs `work` on a blocking thread. The thread holds the permit, because it keeps running if the
+/// client disconnects.
 pub(super) async fn blocking<T: Send + 'static>(
     permit: &QueryPermit,
     work: impl FnOnce() -> T + Send + 'static,

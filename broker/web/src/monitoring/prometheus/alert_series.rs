@@ -17,7 +17,7 @@ use super::Failure;
 use super::admission::blocking;
 use super::rules::going_on;
 
-/// All known times in which alerts were pending or firing.
+/// All known intervals in which alerts were pending or firing.
 pub(super) struct Known {
     pub spans: Vec<AlertSpan>,
     /// Spans may be missing before this time.
@@ -47,8 +47,9 @@ pub(super) async fn known(
     Ok(building.await?)
 }
 
-/// The history may have dropped the start of an old alert, and lacks the end of one whose topic was
-/// deleted. So `current` decides which alerts last.
+/// Combines the history and the current alerts into spans. Only `current` decides which alerts are
+/// ongoing: the history may have dropped the start of an old alert, and lacks the end of one whose
+/// topic was deleted.
 fn merge(history: impl Iterator<Item = Span>, current: &[Shown], now_ms: i64) -> Vec<AlertSpan> {
     let span = |change: &Change, from_ms, to_ms| {
         let state = Phase::of(change.state).name();
@@ -66,13 +67,13 @@ fn merge(history: impl Iterator<Item = Span>, current: &[Shown], now_ms: i64) ->
         let known = open.get(&AlertId::new(topic, change));
         let known = known.filter(|known| known.phase == Phase::of(change.state));
         let from_ms = known.map_or(change.began_at().milliseconds(), |known| known.from);
-        // Event time may be ahead of the clock.
+        // Clamp the start to now, because event time may be ahead of the clock.
         spans.push(span(change, from_ms.min(now_ms), None));
     }
     spans
 }
 
-/// The series of alerts that one of the selectors takes, and that have a value in this time.
+/// Returns the labels of the alert series that match a selector and have a value in `time_ms`.
 pub(super) async fn labels(
     broker: &Arc<Broker>,
     permit: &QueryPermit,
@@ -93,7 +94,8 @@ pub(super) async fn labels(
 }
 
 impl Known {
-    /// The series, and a warning if the history does not reach back far enough.
+    /// Returns the labels of matching series, and a warning if the history is too short for
+    /// `time_ms`.
     fn labels(
         mut self,
         selectors: &[Selector],

@@ -1,7 +1,8 @@
 //! The part of Prometheus' HTTP API that Grafana's data source uses, so that Grafana shows derived
 //! topics and alerts without a plugin.
 //!
-//! Answers have Prometheus' form, errors too. Times are seconds since the epoch with a fraction.
+//! Responses, including errors, use Prometheus' format. Times are fractional seconds since the
+//! epoch.
 
 mod admission;
 mod alert_series;
@@ -35,13 +36,14 @@ use super::{Answer, ApiRequest, JSON, PATIENCE, Problem, alertmanager, alerts};
 use admission::{Admitted, admit};
 use query::Kind;
 
-/// Without a `start`, series are looked for in this time.
+/// How far before `end` a series lookup begins, if the request has no `start`.
 const LOOK_BACK_MS: i64 = 3_600_000;
 const TIME_MAX: Duration = Duration::from_secs(60);
-/// For so long, a query that lacks memory begins again.
+/// How long a query is retried while it fails for lack of memory.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Clients go by this to know what the API can do. Since this version, `labels` takes `match[]`.
+/// The Prometheus version to report. Clients detect features by it: from 2.24 on, `labels` accepts
+/// `match[]`.
 const LIKE_VERSION: &str = "2.24.0";
 
 struct Failure {
@@ -49,7 +51,7 @@ struct Failure {
     /// Prometheus' name for the kind of error.
     kind: &'static str,
     reason: String,
-    /// True if other work has held the working memory.
+    /// True if the query failed because other work held the working memory, so it may be retried.
     lacks_memory: bool,
 }
 
@@ -193,7 +195,8 @@ fn answer_with(answered: Answered) -> Reply {
     })
 }
 
-/// Gives up after a while, or after the client's `timeout`.
+/// Runs `attempt`, and retries it if memory is short. Times out after `TIME_MAX`, or after the
+/// client's `timeout` if that is shorter.
 async fn within<F: Future<Output = Answered>>(
     request: &ApiRequest,
     attempt: impl Fn() -> F,
@@ -236,12 +239,12 @@ fn lookup(request: &ApiRequest, selectors: Vec<Selector>) -> Result<Lookup, Fail
         from_ms: time(request, "start")?.unwrap_or(to_ms - LOOK_BACK_MS),
         to_ms,
         now_ms,
-        // One more shows that the limit has cut the list.
+        // Fetch one extra item to detect whether the limit truncates the list.
         items_max: limit(request)?.saturating_add(1),
     })
 }
 
-/// Answers with what a lookup has found among the results, and the same of the alerts.
+/// Responds with the items that a lookup found in results, plus the matching ones of `ALERTS`.
 async fn with_alerts<T: Ord + Serialize + Send + 'static>(
     broker: &Arc<Broker>,
     request: &ApiRequest,
@@ -269,7 +272,7 @@ async fn with_alerts<T: Ord + Serialize + Send + 'static>(
     ))
 }
 
-/// The labels of results follow from the declarations, so no topic is read.
+/// `/api/v1/labels`. The label names of results come from the declarations, so no topic is read.
 async fn labels(broker: &Arc<Broker>, request: &ApiRequest) -> Answered {
     let (permit, selectors) = match selectors(broker, request, Selector::names_alerts).await? {
         Admitted::Here(permit, selectors) => (permit, selectors),
@@ -348,7 +351,7 @@ fn build_info() -> Answered {
     success(data, Vec::new())
 }
 
-/// The metrics that the parameters `match[]` allow.
+/// Returns the metrics that may match one of the selectors, or all if there are no selectors.
 fn matching(broker: &Broker, selectors: &[Selector]) -> Vec<Metric> {
     let mut known = metrics(&broker.results.topics());
     if !selectors.is_empty() {
@@ -357,7 +360,7 @@ fn matching(broker: &Broker, selectors: &[Selector]) -> Vec<Metric> {
     known
 }
 
-/// Parses the parameters `match[]`.
+/// Acquires a query permit and parses the `match[]` parameters, or forwards the request.
 async fn selectors(
     broker: &Broker,
     request: &ApiRequest,
@@ -381,7 +384,7 @@ fn limit(request: &ApiRequest) -> Result<usize, Failure> {
         .unwrap_or(usize::MAX))
 }
 
-/// Keeps as many as the parameter `limit` allows, and says if there are more.
+/// Truncates to the parameter `limit`, and adds a warning if items were dropped.
 fn limited<T>(
     found: impl IntoIterator<Item = T>,
     request: &ApiRequest,
@@ -408,13 +411,13 @@ fn time(request: &ApiRequest, name: &str) -> Result<Option<i64>, Failure> {
     time_ms.map(Some).ok_or_else(wrong)
 }
 
-/// Reads a number of seconds, or a duration such as `1m`.
+/// Parses a number of seconds, or a duration such as `1m`, into milliseconds.
 fn milliseconds(text: &str) -> Option<i64> {
     seconds(text).or_else(|| duration_ms(text))
 }
 
 fn seconds(text: &str) -> Option<i64> {
-    /// Far beyond every time, and still exact.
+    /// Larger than any real time, but small enough that milliseconds are exact in an `f64`.
     const SECONDS_MAX: f64 = 1e12;
     let seconds: f64 = text.parse().ok()?;
     (seconds.abs() < SECONDS_MAX).then(|| (seconds * 1000.0).round() as i64)

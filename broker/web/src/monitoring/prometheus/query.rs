@@ -174,7 +174,7 @@ fn write_value(time_ms: i64, value: f64, out: &mut String) {
         f64::INFINITY => write!(out, "[{seconds},\"+Inf\"]"),
         f64::NEG_INFINITY => write!(out, "[{seconds},\"-Inf\"]"),
         _ if value.abs() >= 1e21 || (value != 0.0 && value.abs() < 1e-6) => {
-            // Go gives an exponent a sign and at least two digits.
+            // Format the exponent as Go does, with a sign and at least two digits.
             let short = format!("{value:e}");
             let (digits, exponent) = short.split_once('e').unwrap_or_default();
             let exponent: i32 = exponent.parse().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `/api/v1/rules` and `/api/v1/alerts`: alert rules and their alerts, as Prometheus tells of them.
+//! `/api/v1/rules` and `/api/v1/alerts`: alert rules and their alerts, in Prometheus' format.
 //!
 //! Each alert topic is a group of rules. It is also the group's `file`, because it is where the
 //! rules are declared.
@@ -30,7 +30,7 @@ use crate::monitoring::alert_json::Condition;
 use crate::monitoring::reply::WithArray;
 use crate::monitoring::{ApiRequest, Problem, alerts};
 
-/// As Go writes a time that is not known.
+/// Go's zero time, which represents an unknown time.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 #[derive(Debug, Serialize)]
@@ -39,10 +39,10 @@ struct Group {
     name: String,
     file: String,
     rules: Vec<Rule>,
-    /// Seconds from one window to the next.
+    /// The evaluation interval: the seconds from one window to the next.
     interval: f64,
     limit: u32,
-    /// Rules are evaluated as results come, and nobody measures how long that takes.
+    /// Always 0: rules are evaluated as results arrive, and the duration is not measured.
     evaluation_time: f64,
     last_evaluation: String,
 }
@@ -53,12 +53,12 @@ struct Rule {
     state: &'static str,
     name: String,
     query: String,
-    /// Seconds.
+    /// The rule's `for` duration, in seconds.
     duration: f64,
     keep_firing_for: f64,
     labels: BTreeMap<String, String>,
     annotations: BTreeMap<String, String>,
-    /// `None` if the client does not want them.
+    /// The rule's active alerts. `None` if the request sets `exclude_alerts`.
     alerts: Option<Vec<Alert>>,
     health: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -97,7 +97,7 @@ impl Alert {
     }
 }
 
-/// An alert that recovers still fires for Prometheus.
+/// Maps an alert state to Prometheus' name for it. A recovering alert counts as firing.
 fn state(state: State) -> &'static str {
     match state {
         State::Firing | State::Recovering => "firing",
@@ -106,7 +106,7 @@ fn state(state: State) -> &'static str {
     }
 }
 
-/// A number as Prometheus writes it here: `1.25e+02`.
+/// Formats a number as Prometheus formats an alert's value, such as `1.25e+02`.
 fn number_text(number: f64) -> String {
     let text = format!("{number:e}");
     let Some((digits, exponent)) = text.split_once('e') else {
@@ -132,7 +132,7 @@ pub(super) async fn alerts(broker: &Arc<Broker>) -> Answered {
     )
 }
 
-/// The alerts that are pending or firing.
+/// Returns the pending and firing alerts, and a warning if the list is truncated.
 pub(super) async fn going_on(broker: &Broker) -> Result<(Vec<Shown>, Vec<String>), Failure> {
     let alerts_max = usize::try_from(alerts::ALERTS_MAX).unwrap_or(usize::MAX);
     let overview = alerts::overview(broker, alerts_max).await?;
@@ -144,7 +144,7 @@ pub(super) async fn going_on(broker: &Broker) -> Result<(Vec<Shown>, Vec<String>
 /// `/api/v1/rules`
 pub(super) async fn rules(broker: &Arc<Broker>, request: &ApiRequest) -> Answered {
     let (texts, mut selectors) = (selector_texts(request), Vec::new());
-    // Without selectors, the state of rules does not wait for queries.
+    // Take a query permit only to parse selectors, so other requests do not wait behind queries.
     if !texts.is_empty() {
         let permit = broker.results.query_permit().await;
         selectors = blocking(&permit, move || parse_selectors(&texts)).await??;
@@ -195,14 +195,14 @@ pub(super) async fn rules(broker: &Arc<Broker>, request: &ApiRequest) -> Answere
     success(data, warnings)
 }
 
-/// What there is to know about the rules of all topics.
+/// The data needed to describe the rules of all alert topics.
 struct Known {
-    /// By alert topic and name.
+    /// The active alerts, keyed by alert topic and alert name.
     alerts: BTreeMap<(String, String), Vec<Shown>>,
     faults: Vec<Fault>,
-    /// By alert topic.
+    /// The job summaries, keyed by the topic that each job writes.
     jobs: BTreeMap<String, JobSummary>,
-    /// The metrics that stand for columns, by topic and column.
+    /// The metric name of each result column, keyed by topic and column name.
     columns: BTreeMap<(String, String), String>,
     now_ms: i64,
 }
@@ -217,7 +217,7 @@ impl Known {
             Some(pane.span.end() - pane.span.start())
         });
         let last_evaluation = match job {
-            // The clock ends the windows of a quiet source.
+            // Report no delay for an idle source, because the clock closes its windows.
             Some(job) if job.is_quiet => Some(0),
             Some(job) => job.watermark_delay_ms,
             None => None,
@@ -246,7 +246,7 @@ impl Known {
         let (health, last_error) = health(job, declared.is_some());
         for (at, rule) in rules.iter_mut().enumerate() {
             let title = (declared.as_ref()).and_then(|it| Some(rule_title(it, it.rules.get(at)?)));
-            // A rule that is not checked yet is listed by its name.
+            // Match by name too: the fault of a rule that is not checked yet has only its name.
             let is_its = |it: &Fault| it.title == rule.name || Some(&it.title) == title.as_ref();
             let mut faults = self.faults.iter();
             let fault = faults.find(|fault| fault.topic == *name && is_its(fault));
@@ -272,12 +272,13 @@ impl Known {
         }
     }
 
-    /// `text` is the condition as its alerts have it; `None` if the rule cannot be evaluated.
+    /// Describes a declared rule. `text` is its condition as it appears in alerts, or `None` if the
+    /// rule cannot be evaluated.
     fn declared(&self, topic: &str, source: &str, rule: &DeclaredRule, text: Option<&str>) -> Rule {
         let about = rule.anomaly.as_ref().map(|anomaly| &anomaly.of);
         let written = rule.expr.as_ref().or(about).map_or("", |text| &text.text);
         let key = (topic.to_owned(), rule.alert.text.clone());
-        // Rules of one name differ in their labels.
+        // Match alerts by labels too, since only these distinguish rules with the same name.
         let labels = labels_of(rule);
         let alerts = self.alerts.get(&key).into_iter().flatten().filter(|shown| {
             let mut labels = labels.iter();
@@ -294,7 +295,7 @@ impl Known {
         }
     }
 
-    /// The rules of a topic to which others write. Only its alerts tell of them.
+    /// Infers the rules of an alert topic that has no declaration from its active alerts.
     fn undeclared(&self, topic: &str) -> Vec<Rule> {
         let rules = self.alerts.iter().filter(|((other, _), _)| other == topic);
         let rules = rules.map(|((_, name), alerts)| Rule {
@@ -307,8 +308,8 @@ impl Known {
         rules.collect()
     }
 
-    /// The condition in PromQL if it compares a column with a number, so that clients can draw it.
-    /// Others stay as they were written.
+    /// Translates a condition to PromQL if it compares a column with a number, so that clients can
+    /// graph it. Other conditions are returned unchanged.
     fn promql(&self, source: &str, written: &str) -> String {
         let condition = Condition::of(written);
         let column = (source.to_owned(), condition.left.to_owned());
@@ -325,7 +326,7 @@ impl Known {
 }
 
 impl Rule {
-    /// A rule of which only the alerts are known.
+    /// Builds a rule from its alerts, with defaults for all other fields.
     fn with<'s>(alerts: impl Iterator<Item = &'s Shown>) -> Rule {
         let alerts: Vec<Alert> = alerts.map(Alert::new).collect();
         let is_there = |state: &str| alerts.iter().any(|alert| alert.state == state);
@@ -348,7 +349,7 @@ impl Rule {
     }
 }
 
-/// Whether the job evaluates its rules, and why not.
+/// Returns Prometheus' `health` and `lastError` for the rules of a job, based on its state.
 fn health(job: Option<&JobSummary>, is_declared: bool) -> (&'static str, Option<String>) {
     match job {
         None if is_declared => ("unknown", None),
@@ -363,7 +364,7 @@ fn health(job: Option<&JobSummary>, is_declared: bool) -> (&'static str, Option<
     }
 }
 
-/// A rule's labels as its alerts have them.
+/// Returns a rule's labels in the form in which they appear on its alerts.
 fn labels_of(rule: &DeclaredRule) -> BTreeMap<String, String> {
     let labels = rule.labels.iter();
     (labels.map(|(name, text)| (name.clone(), bounds::label(&text.text)))).collect()
@@ -380,17 +381,17 @@ fn seconds(milliseconds: i64) -> f64 {
     milliseconds as f64 / 1000.0
 }
 
-/// Which rules a client wants.
+/// The filter and pagination parameters of `/api/v1/rules`.
 struct Wanted {
     rules: BTreeSet<String>,
     groups: BTreeSet<String>,
     files: BTreeSet<String>,
-    /// On the labels of the rules themselves.
+    /// The `match[]` selectors, which apply to a rule's own labels.
     selectors: Vec<Selector>,
     alerting: bool,
     with_alerts: bool,
     groups_max: Option<usize>,
-    /// Names the first group.
+    /// The pagination token, which identifies the first group to return.
     token: Option<String>,
 }
 
@@ -440,7 +441,7 @@ impl Wanted {
         })
     }
 
-    /// The wanted rules in their groups, and the token for those that follow.
+    /// Returns one page of groups with their matching rules, and the token for the next page.
     fn choose(
         &self,
         groups: impl Iterator<Item = Group>,
@@ -483,7 +484,7 @@ impl Wanted {
     }
 }
 
-/// An empty list takes everything.
+/// Whether `name` passes a filter. An empty filter matches every name.
 fn takes(wanted: &BTreeSet<String>, name: &str) -> bool {
     wanted.is_empty() || wanted.contains(name)
 }

@@ -1,4 +1,4 @@
-//! What the routes of the workbench share: the request, a client, permits and errors.
+//! Shared parts of the workbench routes: the request, a Kafka client, permits and errors.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -29,12 +29,12 @@ pub(super) struct Call {
     pub broker: Arc<Broker>,
     pub caller: Arc<Caller>,
     pub request: ApiRequest,
-    /// Set once the caller has left.
+    /// Set when the HTTP client disconnects.
     pub cancel: Arc<AtomicBool>,
 }
 
 impl Call {
-    /// The topic or the group in the path.
+    /// The topic, group or starter name in the URL path.
     pub fn name(&self) -> &str {
         self.request.path.get(2).map_or("", String::as_str)
     }
@@ -44,7 +44,7 @@ impl Call {
             .map_err(|error| Problem::bad_request(format!("the body is invalid: {error}")))
     }
 
-    /// A field such as `dry_run` must not be ignored.
+    /// Rejects a non-empty body, so that a field such as `dry_run` is not silently ignored.
     pub fn check_no_body(&self) -> Result<(), Problem> {
         let mut text = self.request.body.to_vec();
         text.retain(|byte| !byte.is_ascii_whitespace());
@@ -98,7 +98,7 @@ impl Call {
         })
     }
 
-    /// Notes a change that has been made.
+    /// Records this request in the audit log. Call it after the change has been made.
     pub fn audit(&self) {
         audit(
             &self.broker,
@@ -109,7 +109,7 @@ impl Call {
     }
 }
 
-/// Zero and negative times count from now.
+/// Converts a time to an absolute timestamp. Zero and negative times are relative to now.
 pub(super) fn absolute(time_ms: i64) -> i64 {
     match time_ms {
         ..=0 => clock::now_ms().saturating_add(time_ms),
@@ -117,11 +117,11 @@ pub(super) fn absolute(time_ms: i64) -> i64 {
     }
 }
 
-/// A problem, with the places of validation errors.
+/// A route's error response, with the line and column of each validation error.
 pub(super) struct Failure {
     pub problem: Problem,
     errors: Vec<Diagnostic>,
-    /// True if other work has held the working memory.
+    /// True if the working memory was in use by other work, so a retry can succeed.
     pub lacks_memory: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Validates a sequence of changes of topics on a copy of the metadata.
+//! Validates a sequence of topic changes against a copy of the metadata image.
 
 use std::sync::Arc;
 
@@ -28,12 +28,12 @@ pub(super) async fn validate(call: &Call) -> Result<Answer, Failure> {
     Ok(json(&json!({ "errors": errors }))?)
 }
 
-/// For each change, why it would be refused after those before it.
+/// Returns the error, if any, that each change would get after the earlier ones are applied.
 pub(super) async fn errors_of(
     call: &Call,
     changes: Vec<TopicChange>,
 ) -> Result<Vec<Option<ClientError>>, Failure> {
-    // Kafka's requests check the caller's rights, before anything else.
+    // First validate each change through the Kafka API, which checks the caller's permissions.
     let mut errors = validate_each(&mut call.client().await?, &Vec::from_iter(&changes)).await;
     let node = Arc::clone(&call.broker.node);
     node.catch_up()

@@ -1,5 +1,5 @@
-//! `POST /api/topics/TOPIC/import`: imports the file in the body, as `streamgauge import` does.
-//! It stops when the client disconnects, and the same request then writes the rest.
+//! `POST /api/topics/TOPIC/import`: imports the file in the body, as `streamgauge import` does. The
+//! import stops if the client disconnects. Repeating the request imports the remainder.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -73,7 +73,7 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
         let mut sender = Sender::new(call.client().await?, &mut destination, &files, key).await?;
         let mut client = call.client().await?;
         let late = LateRecords::before(&mut client, topic).await;
-        // Readers of the audit need not be allowed to read the topic.
+        // Omit the body: readers of the audit log may lack permission to read the topic.
         audit(&call.broker, &call.caller, request, &[]);
         let sending = move || {
             sender

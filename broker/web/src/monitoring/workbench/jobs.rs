@@ -22,10 +22,10 @@ use super::call::{Call, Failure, absolute};
 use super::changes::errors_of;
 use super::warnings::Checker;
 
-/// The default period of a test.
+/// The default time range of an alert rule test.
 const WEEK_MS: i64 = 7 * 86_400_000;
 
-/// `GET /api/jobs/TOPIC/declaration`, with the alert rules over it that the caller may see.
+/// `GET /api/jobs/TOPIC/declaration`: also lists the job's alert rules that the caller may see.
 pub(super) async fn declaration(call: &Call) -> Result<Answer, Failure> {
     let (broker, topic, mut client) = (&call.broker, call.name(), call.client().await?);
     let declaration = jobs::declaration_of(&mut client, topic).await?;
@@ -63,7 +63,7 @@ pub(super) async fn declaration(call: &Call) -> Result<Answer, Failure> {
     Ok(json(&answer)?)
 }
 
-/// The result is not empty.
+/// Parses job declarations. Fails if `text` has none, or if it declares a dashboard.
 async fn parse(text: String) -> Result<Vec<Declaration>, Failure> {
     let parsed = tokio::task::spawn_blocking(move || Documents::parse(&text, "declaration")).await;
     let parsed = parsed.map_err(|error| Problem::unavailable(error.to_string()))?;
@@ -107,7 +107,7 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
     let checker = Checker::new(call, &mut client, &declarations).await;
     for declaration in in_apply_order(&declarations) {
         let topic = &declaration.topic;
-        // This route refuses every plain topic, whatever `force` says.
+        // Reject an existing topic that no job writes, even with `force`.
         let stored = StoredTopic::find(&mut client, topic).await?;
         if stored.is_some_and(|it| it.job().is_none()) {
             let reason =

@@ -1,7 +1,7 @@
 //! The routes that query topics and change jobs, topics and groups.
 //!
-//! Each runs the operation of a command, with a Kafka client inside this broker that has the
-//! caller's identity. So it needs the same rights as the command.
+//! Each route runs the same operation as a CLI command, through an in-process Kafka client with the
+//! caller's identity. It therefore needs the same permissions as the command.
 
 mod groups;
 mod import;
@@ -144,8 +144,8 @@ impl Route {
     }
 }
 
-/// Runs a query of the broker's own making for a caller, and folds its rows on a blocking thread.
-/// Returns the result, and whether it has all rows.
+/// Runs a broker-generated query on behalf of a caller, and folds its rows on a blocking thread.
+/// Returns the folded value, and true unless a limit cut the query short.
 pub(super) async fn fold_rows<T: Send + 'static>(
     (broker, caller, request): (&Arc<Broker>, &Arc<Caller>, &ApiRequest),
     query: SourceQuery,
@@ -159,13 +159,13 @@ pub(super) async fn fold_rows<T: Send + 'static>(
         request: request.clone(),
         cancel: Arc::clone(&cancel.0),
     };
-    // As any query, it keeps its permit until it has stopped.
+    // Spawn a task, so that the query holds its permit until it stops, even after a disconnect.
     let task = tokio::spawn(async move { queries::fold(&call, query, start, add).await });
     let folded = task.await;
     Ok(folded.map_err(|error| Answer::from(Problem::unavailable(error.to_string())))??)
 }
 
-/// Sets a flag when it is dropped.
+/// Sets the cancellation flag when dropped.
 struct Cancel(Arc<AtomicBool>);
 
 impl Drop for Cancel {
@@ -191,15 +191,15 @@ pub(super) async fn answer(
         request: request.clone(),
         cancel: Arc::clone(&cancel.0),
     };
-    // If the caller leaves, a change still ends with its audit event, and a query keeps its permit
-    // until it has stopped.
+    // Spawn a task that outlives a client disconnect, so that a change still writes its audit
+    // event, and a query holds its permit until it has stopped.
     let task = tokio::spawn(async move {
         let answer = tokio::select! {
             answer = route.run_when_memory_is_free(&call) => answer.unwrap_or_else(Answer::from),
             () = call.broker.node.stopping() => Problem::unavailable("the broker is stopping").into(),
         };
         match route {
-            // Its response has the memory of the query.
+            // A query's response already holds the query's memory reservation.
             Route::Query => answer,
             _ => admitted
                 .hold(answer, route.is_change())

@@ -21,11 +21,11 @@ use streamgauge_protocol::memory::{attach, check_allocatable};
 use super::super::{Answer, JSON, Problem, json};
 use super::call::{Call, Failure, absolute, errors_as_json};
 
-/// The most columns of `SELECT *`. Each row has a cell for each of them.
+/// The maximum number of columns for `SELECT *`. Every row has a cell for every column.
 const COLUMNS_MAX: usize = 200;
-/// For the brackets of a row, and the start of its window.
+/// Extra response bytes per row, for its JSON brackets and its window's start time.
 const ROW_EXTRA_BYTES: usize = 24;
-/// A command waits only a little longer for its response.
+/// Time limit for `fold`. A CLI command waits only slightly longer for the response.
 const FOLD_TIME_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Deserialize)]
@@ -49,7 +49,7 @@ struct Outcome<'o> {
     warnings: Vec<String>,
 }
 
-/// The cells of each row, which are looked up while they are written.
+/// Serialises rows as arrays in the order of `columns`, looking up each cell on the fly.
 #[derive(Debug)]
 struct Cells<'c> {
     columns: Vec<String>,
@@ -68,9 +68,9 @@ impl Serialize for Cells<'_> {
 
 #[derive(Debug, Serialize)]
 struct Windows<'w> {
-    /// For each row.
+    /// The window start time of each row.
     starts: Vec<i64>,
-    /// `None` for sessions.
+    /// The interval between window starts. `None` for session windows.
     step_ms: Option<i64>,
     groups: Vec<&'w str>,
 }
@@ -128,7 +128,7 @@ pub(super) async fn run(call: &Call) -> Result<Answer, Failure> {
     let mut memory = query.take_memory();
     let write = move || {
         let outcome = Outcome::of(Some(&plan), columns, &rows, &summary);
-        // A buffer that had to grow would take up to three times its size.
+        // Allocate the whole body up front: a growing buffer takes up to three times its size.
         let row_bytes: usize = rows.iter().map(|row| row.json.len()).sum();
         let nulls = rows.len() * (outcome.columns.len() * "null,".len() + ROW_EXTRA_BYTES);
         let body_bytes = row_bytes + nulls + (64 << 10);
@@ -151,7 +151,7 @@ pub(super) async fn run(call: &Call) -> Result<Answer, Failure> {
     written.map_err(|error| Problem::unavailable(error.to_string()))?
 }
 
-/// See [`super::fold_rows`].
+/// Runs `source` and folds its rows into `folded`; see [`super::fold_rows`].
 pub(super) async fn fold<T: Send + 'static>(
     call: &Call,
     source: SourceQuery,
@@ -185,7 +185,7 @@ impl<'o> Outcome<'o> {
         rows: &'o [Row],
         summary: &'o Summary,
     ) -> Outcome<'o> {
-        // The page has a menu in place of the option.
+        // Reword mentions of `--format`, because the web UI has a menu instead of that option.
         let texts = summary.warnings.iter().map(|it| &it.text);
         let mut warnings = Vec::from_iter(texts.map(|it| it.replace("--format", "the format")));
         let columns = selected.unwrap_or_else(|| {
@@ -224,7 +224,7 @@ impl<'o> Outcome<'o> {
     }
 }
 
-/// `POST /api/queries/validate`: the errors of a statement are a successful answer.
+/// `POST /api/queries/validate`: returns a statement's errors in a successful response.
 pub(super) async fn validate(call: &Call) -> Result<Answer, Failure> {
     let Statement {
         sql,

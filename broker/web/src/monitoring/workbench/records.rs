@@ -1,7 +1,8 @@
-//! Pages of a topic's records: the newest ones, or those from a time or an offset on, with a text.
+//! Pages through a topic's records, newest first or from a time or offset, with a text filter.
 //!
 //! Each page is a top-N query. The engine chooses the parts of the log to read, and enforces the
-//! limits. The text and the cursor are pushed down into the [`Scan`], which sees whole records.
+//! limits. The text filter and the cursor are pushed down into the [`Scan`], which reads whole
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -26,7 +27,7 @@ use super::call::{Call, Failure, OPERATION_TIME_MAX};
 
 const TAIL_RECORDS_MAX: usize = 50;
 const PAGE_RECORDS_MAX: usize = 100;
-/// A search takes no permit of a query, so it may read less than one.
+/// Scan limit for a search. A search takes no query permit, so it may scan less than a query.
 const SEARCHED_BYTES_MAX: u64 = 256 << 20;
 /// The event time given to every row. With its own timestamp, the engine would skip a record whose
 /// timestamp is out of range, such as one in nanoseconds.
@@ -39,10 +40,10 @@ enum Order {
     Offset,
 }
 
-/// A record's time, offset and partition, changed so that the places ascend in an [`Order`].
+/// A record's sort key: its time, offset and partition, mapped to ascend in the page's [`Order`].
 type Place = [i64; 3];
 
-/// The records of a page.
+/// Selects a page: `count` records in `order`, starting at the sort key `first`.
 #[derive(Debug, Clone, Copy)]
 struct Wanted {
     order: Order,
@@ -57,13 +58,14 @@ struct Page {
     next: Option<String>,
     /// False if records that belong on this page may be in a part that was not searched.
     is_complete: bool,
-    /// If a limit has ended a search from the newest record: all since this time were searched.
+    /// If a limit cut a newest-first search short: the time since which all records were searched.
     searched_since_ms: Option<i64>,
 }
 
 /// `GET /api/topics/TOPIC/tail?filter=&cursor=`
 pub(super) async fn tail(call: &Call) -> Result<Answer, Failure> {
-    // A broker of 0.1.6 would add this answer to its own, and list records twice.
+    // Reject a single-broker request: a 0.1.6 broker would merge this response with its own, and
+    // list records twice.
     if call.request.scope == Scope::Broker {
         return Err(Problem::unavailable("ask an upgraded broker").into());
     }
@@ -73,12 +75,14 @@ pub(super) async fn tail(call: &Call) -> Result<Answer, Failure> {
         first: cursor.unwrap_or([i64::MIN; 3]),
         count: TAIL_RECORDS_MAX,
     };
-    // The page's stream waits for the tail, and must soon go on to tell of an outage.
+    // Use a short timeout: the web UI's update stream waits for this response, and must be able to
+    // report an outage promptly.
     let mut search = Search::new(call, wanted, PATIENCE).await?;
     if cursor.is_none() && search.text.is_empty() {
         let newest = (wanted.count + 1) * search.partitions.len();
         let (records, summary) = search.run(false, Some(newest as i64)).await?;
-        // The last offsets may also be those of markers, or of aborted or compacted records.
+        // Too few records may be found, as the last offsets can belong to markers or to aborted or
+        // compacted records. In that case, run the full search below.
         if records.len() > wanted.count {
             return search.respond(records, &summary);
         }
@@ -103,7 +107,8 @@ pub(super) async fn page(call: &Call) -> Result<Answer, Failure> {
     };
     let mut search = Search::new(call, wanted, OPERATION_TIME_MAX).await?;
     let (mut records, mut summary) = search.run(order == Order::Time, None).await?;
-    // Leaders index a log from its end, so a query that is out of time lacks the oldest records.
+    // After a timeout, retry with a plain forward scan. Leaders index a log from its end, so the
+    // query that timed out lacks the oldest records.
     if order == Order::Time && summary.limit == Some(Limit::Time) {
         (records, summary) = search.run(false, None).await?;
     }
@@ -133,7 +138,7 @@ impl Wanted {
         self.place(record.time_ms, record.offset, record.partition)
     }
 
-    /// The statement and the bounds of a query for the page, and for the first record of the next.
+    /// Builds the SQL and time bounds that select this page and the first record of the next.
     fn query(self) -> (String, QueryOptions) {
         let ([time_ms, ..], mut options) = (self.first, QueryOptions::default());
         let order = match self.order {
@@ -172,7 +177,7 @@ struct Row {
 }
 
 impl<'c> Search<'c> {
-    /// Waits for each response of a leader for at most `patience`.
+    /// Prepares a search. `patience` is the timeout of each request to a partition leader.
     async fn new(call: &'c Call, wanted: Wanted, patience: Duration) -> Result<Self, Failure> {
         let (broker, topic, request) = (&call.broker, call.name(), &call.request);
         let (partitions, silent) =
@@ -189,7 +194,7 @@ impl<'c> Search<'c> {
         })
     }
 
-    /// See [`RecordTable::may_skip`] and [`QueryOptions::newest`].
+    /// Runs the page's query. See [`RecordTable::may_skip`] and [`QueryOptions::newest`].
     async fn run(
         &mut self,
         may_skip: bool,
@@ -231,7 +236,7 @@ impl<'c> Search<'c> {
         let wanted = self.wanted;
         let since_ms = summary.covered_since_ms();
         let since_ms = since_ms.filter(|_| wanted.order == Order::NewestFirst);
-        // Between older matches, some may be missing. The next page has them all.
+        // Drop matches before `since_ms`, as that range is incomplete. The next page covers it.
         records.retain(|it| since_ms <= Some(it.time_ms));
         let unsearched = since_ms.map(|it| [!it.saturating_sub(1), i64::MIN, i64::MIN]);
         let next = records.get(wanted.count).map(|it| wanted.place_of(it));
@@ -246,12 +251,12 @@ impl<'c> Search<'c> {
     }
 }
 
-/// Makes rows of the records that have the text, and can still be on the page.
+/// Decodes into rows the records that match the text filter and can still be on the page.
 struct Scan {
     wanted: Wanted,
     text: Arc<TextSearch>,
     registry: Arc<dyn SchemaRegistry>,
-    /// The first places that it has seen: those of the page, and one more.
+    /// The smallest sort keys matched so far: enough for the page, plus one.
     best: Mutex<BTreeSet<Place>>,
 }
 
@@ -276,7 +281,7 @@ impl RecordDecoder for Scan {
 }
 
 impl Scan {
-    /// Returns the last place that the query may need.
+    /// Adds sort keys to `best`, and returns the largest key that the query can still need.
     fn note(&self, places: impl IntoIterator<Item = Place>) -> Place {
         let mut best = self.best.lock().unwrap_or_else(PoisonError::into_inner);
         best.extend(places);
@@ -287,7 +292,8 @@ impl Scan {
     }
 }
 
-/// The first matches up to `last`, and whether later offsets are all beyond them.
+/// Returns the first matching records with sort keys up to `last`, and true if all later offsets of
+/// the partition sort after `last`.
 fn matches_in(
     fetched: &Fetched,
     wanted: Wanted,

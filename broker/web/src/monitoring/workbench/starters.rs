@@ -1,4 +1,4 @@
-//! The starter folders, as the web UI shows and applies them.
+//! Routes that list and describe the starter projects, for the web UI to show and apply.
 
 use serde_json::json;
 use streamgauge_catalog::documents::Documents;
@@ -16,7 +16,7 @@ pub(super) fn list() -> Result<Answer, Failure> {
     Ok(json(&json!({ "items": items }))?)
 }
 
-/// `GET /api/starters/NAME`, with the bodies of the requests that apply it.
+/// `GET /api/starters/NAME`: returns a starter's files and the request bodies that apply it.
 pub(super) async fn describe(call: &Call) -> Result<Answer, Failure> {
     let starter = Starter::named(call.name()).map_err(Problem::not_found)?;
     let texts = Vec::from_iter(starter.declarations().map(|(_, text)| text));

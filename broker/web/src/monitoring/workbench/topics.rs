@@ -51,7 +51,7 @@ pub(super) async fn produce(call: &Call) -> Result<Answer, Failure> {
         },
         mut client,
     ) = (call.body()?, call.client().await?);
-    // A producer would wait for an unknown topic.
+    // Fail fast if the topic does not exist, because the producer would wait for it.
     client.describe_topic(call.name()).await?;
     let options = ProducerOptions {
         delivery_timeout: OPERATION_TIME_MAX,
@@ -72,7 +72,7 @@ pub(super) async fn produce(call: &Call) -> Result<Answer, Failure> {
     let mut producer = Producer::new(client, options);
     producer.send(&record).await?;
     producer.flush().await?;
-    // Readers of the audit need not be allowed to read the topic.
+    // Omit the body: readers of the audit log may lack permission to read the topic.
     audit(&call.broker, &call.caller, &call.request, &[]);
     Ok(json(&json!({ "done": "produced" }))?)
 }
@@ -95,7 +95,7 @@ pub(super) async fn create(call: &Call) -> Result<Answer, Failure> {
         replication_factor,
         configs,
     } = call.body()?;
-    // A very long name does not fit into Kafka's request.
+    // Validate the name here, because a very long one cannot be encoded in a Kafka request.
     check_topic_name(&name).map_err(|refusal| Problem::bad_request(refusal.message))?;
     let topic = NewTopic {
         name,
@@ -111,7 +111,7 @@ pub(super) async fn create(call: &Call) -> Result<Answer, Failure> {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ToAlter {
-    /// `None` restores the default.
+    /// The configs to set. `None` resets a config to its default.
     configs: BTreeMap<String, Option<String>>,
     #[serde(default)]
     dry_run: bool,
@@ -158,7 +158,8 @@ pub(super) async fn delete(call: &Call) -> Result<Answer, Failure> {
     };
     let (topic, mut client) = (call.name(), call.client().await?);
     client.describe_topic(topic).await?;
-    // That route protects the results that no source can give again.
+    // A job's topic must be deleted with `DELETE /api/jobs/TOPIC`, which protects results that
+    // cannot be recomputed from the sources.
     if call.broker.declaration(topic).is_some() {
         let reason = format!("topic '{topic}' has the results of a job; help: delete the job");
         let status = StatusCode::CONFLICT;

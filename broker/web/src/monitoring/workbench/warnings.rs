@@ -1,4 +1,4 @@
-//! The warnings about a declaration that is valid, and probably wrong for its sources.
+//! Warnings about a declaration that is valid, but probably does not match its source topics.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::call::Call;
 use super::queries::session;
 
-/// For the samples of all declarations.
+/// The total time limit for sampling source records, across all declarations of a request.
 const SAMPLING_TIME_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Checker<'c> {
@@ -71,8 +71,9 @@ impl<'c> Checker<'c> {
         )
     }
 
-    /// The fields that the newest records lack, for an aggregation of one topic of plain JSON. The
-    /// caller may not be allowed to read that, and the job itself warns in any case.
+    /// Returns warnings for fields that the job uses but the newest source records lack. Only for
+    /// an aggregation of one plain JSON topic. Errors yield `None`: the caller may lack permission
+    /// to read the topic, and the running job warns anyway.
     async fn missing_fields(&self, job: &Declaration) -> Option<Vec<String>> {
         let plan = blocking::in_place(|| self.sources.plan(job)).ok()?;
         let source = &plan.source;

@@ -10,9 +10,9 @@ use crate::expression::Comparison;
 use crate::expression::function::arguments::to_count;
 use crate::expression::function::nested::{as_element, json_of};
 
-/// Flink has no literal for an empty array.
+/// Flink SQL for an empty array, for which Flink has no literal.
 const EMPTY_IN_FLINK: &str = "ARRAY_SLICE(ARRAY[CAST('' AS STRING)], 2, 1)";
-/// The longest series that an export writes out.
+/// The maximum length of a `generate_series` that the Flink export writes as an array literal.
 const EXPORTED_SERIES_MAX: usize = 1_000;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -298,7 +298,7 @@ pub(crate) const SLICE: Function = Function::new(
     &[Array, Long, Long],
     Returns::Array,
     |call| {
-        // PostgreSQL clamps a negative position, and DuckDB counts it from the end.
+        // Reject negative positions: PostgreSQL clamps them, but DuckDB counts them from the end.
         if call.whole(1)? < 0 || call.whole(2)? < 0 {
             return Err(call.error("a position is negative; array_slice counts from the end"));
         }
@@ -307,7 +307,7 @@ pub(crate) const SLICE: Function = Function::new(
     },
 )
 .syntax("slice")
-// Flink takes position 0 for the first element.
+// Special-case an end position of 0, which Flink treats as the first element.
 .flink(Flink::Template(
     "CASE WHEN {1} >= 0 AND {2} >= 0 THEN ARRAY_SLICE({0}, \
      CASE WHEN {2} = 0 THEN 2 ELSE CAST(LEAST({1}, 2147483647) AS INT) END, \
@@ -344,7 +344,7 @@ fn is_present(element: &&Value<'_>) -> bool {
     !element.is_null()
 }
 
-/// As in Flink, an empty text has no parts.
+/// Splits a string at a separator. As in Flink, an empty string gives an empty array.
 fn split<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, separator) = (call.text(0)?, call.text(1)?);
     let keeps_empty = !text.is_empty() && !separator.is_empty();
@@ -353,8 +353,8 @@ fn split<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     call.array(parts.map(|part| Value::String(part.into())))
 }
 
-/// The elements of the first argument in ascending order, with NULL first. Fails unless the others
-/// have one type.
+/// The elements of the first argument in ascending order, with NULL first. Fails if the non-NULL
+/// elements differ in type.
 fn sorted<'c>(call: &Arguments<'c, '_>) -> Fallible<Vec<Value<'c>>> {
     let elements = call.elements(0)?;
     let mut types = elements.iter().filter(is_present).map(Value::type_name);
@@ -402,7 +402,7 @@ fn compare_any<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     Ok(result)
 }
 
-/// For each element of the second array, whether the first has it. NULL is in no array.
+/// For each element of the second array, whether the first contains it. NULL never matches.
 fn found_in_first(call: &Arguments<'_, '_>) -> Fallible<Vec<bool>> {
     let first = call.elements(0)?;
     let first: HashSet<Vec<u8>> = first.iter().filter(is_present).map(encoded).collect();
@@ -428,7 +428,7 @@ fn numbers(start: i64, stop: i64, step: i64) -> impl Iterator<Item = i64> + Clon
     numbers.take_while(move |it| if step > 0 { *it <= stop } else { *it >= stop })
 }
 
-/// Flink has no such function, so a series between literals is written out.
+/// Exports `generate_series`, which Flink lacks, as an array literal. Needs literal arguments.
 fn series_in_flink(arguments: &[String]) -> Option<String> {
     let literal = |sql: &String| {
         let negative = sql
@@ -452,7 +452,7 @@ fn series_in_flink(arguments: &[String]) -> Option<String> {
     }
 }
 
-/// As in Flink, position 0 is the first element too.
+/// Implements `array_slice`. As in Flink, both 0 and 1 refer to the first element.
 fn slice<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let elements = call.elements(0)?;
     let position = |written: i64| match written {
@@ -474,7 +474,7 @@ fn concatenated<'c>(call: &Arguments<'c, '_>) -> Fallible<Vec<Value<'c>>> {
     Ok(all)
 }
 
-/// Equal values have equal encodings.
+/// Encodes an element as a hash key. Equal values have equal encodings.
 fn encoded(element: &Value<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     element.encode(&mut bytes);

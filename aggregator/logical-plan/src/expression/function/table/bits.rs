@@ -1,6 +1,6 @@
 //! Functions over the bits of whole numbers, in 64 bits of two's complement.
 //!
-//! Flink has none, so an export computes with binary digits and with arithmetic that wraps around.
+//! Flink has no bit functions, so the export uses binary digits and wrapping arithmetic.
 
 use super::prelude::*;
 
@@ -87,12 +87,13 @@ fn position(call: &Arguments<'_, '_>) -> Fallible<u32> {
     bits.map_err(|_| call.error("the number of bits is negative"))
 }
 
-/// The 64 binary digits of a whole number in Flink's SQL.
+/// Flink SQL for the 64 binary digits of an integer, as a string.
 pub fn binary_digits_in_flink(number: &str) -> String {
     format!("LPAD(BIN(CAST({number} AS BIGINT)), 64, '0')")
 }
 
-/// The number that has these digits, each with its place from the left. They are 0 or 1.
+/// Flink SQL for the integer with these bits. Each pair is a position, from 1 on the left, and an
+/// SQL expression that is 0 or 1.
 pub fn number_in_flink(digits: &[(u32, String)]) -> String {
     let terms = digits.iter().map(|(place, digit)| match place {
         ..=1 => format!("{digit} * ({} - 1)", -i64::MAX),
@@ -101,7 +102,8 @@ pub fn number_in_flink(digits: &[(u32, String)]) -> String {
     format!("({})", Vec::from_iter(terms).join(" + "))
 }
 
-/// Only the bits of a literal mask count. Each of them repeats the other argument.
+/// Flink SQL for `bitand`, as a sum with a term for each bit, or only for the set bits of a literal
+/// mask. Each term repeats the other argument. `None` if the SQL is too long.
 fn and_in_flink(arguments: &[String]) -> Option<String> {
     const SQL_BYTES_MAX: usize = 1 << 16;
     let (mut mask, mut others) = (u64::MAX, Vec::new());
@@ -124,7 +126,7 @@ fn and_in_flink(arguments: &[String]) -> Option<String> {
     Some(sql).filter(|sql| sql.len() <= SQL_BYTES_MAX)
 }
 
-/// The sum of two numbers, less so many `times` their common bits.
+/// Flink SQL for `a + b - times * bitand(a, b)`, which is OR if `times` is 1, and XOR if it is 2.
 fn sum_in_flink(arguments: &[String], times: u8) -> Option<String> {
     let (one, other) = (arguments.first()?, arguments.get(1)?);
     let common = and_in_flink(arguments)?;
@@ -133,7 +135,7 @@ fn sum_in_flink(arguments: &[String], times: u8) -> Option<String> {
     ))
 }
 
-/// The number, and the bits by which it is shifted, if those are a literal.
+/// The operands of a shift: Flink SQL for the number, and the bit count, which must be a literal.
 fn shift_in_flink(arguments: &[String]) -> Option<(String, u32)> {
     let number = format!("CAST({} AS BIGINT)", arguments.first()?);
     Some((number, arguments.get(1)?.parse().ok()?))
@@ -147,7 +149,8 @@ fn left_in_flink(arguments: &[String]) -> Option<String> {
     })
 }
 
-/// Flink's division rounds towards zero, so a negative number is inverted around it.
+/// Flink SQL for `shiftright`, as a division. Flink rounds towards zero, so a negative number is
+/// inverted before and after the division.
 fn right_in_flink(arguments: &[String]) -> Option<String> {
     let (number, bits) = shift_in_flink(arguments)?;
     let divided = |sql: &str| match bits {

@@ -13,7 +13,7 @@ use crate::expression::function::calendar::{
 };
 use crate::expression::function::zone::{instant_in, local, wall_clock_text};
 
-/// The default origins of buckets. The first is a Monday.
+/// The default bucket origins: a Monday for fixed widths, and 1 January for months.
 const FIRST_MONDAY: DateTime = date(2000, 1, 3).at(0, 0, 0, 0);
 const FIRST_MONTH: DateTime = date(2000, 1, 1).at(0, 0, 0, 0);
 
@@ -218,7 +218,8 @@ fn date_diff<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let unit = call.constant(0, Constant::unit)?;
     let start = |at: usize| -> Fallible<DateTime> {
         let time = call.time(at)?;
-        // Hours elapse whatever the clocks show.
+        // Measure units shorter than a day in elapsed time, unaffected by changes of the UTC
+        // offset.
         let offset_ms = match unit.about_ms() < DAY_MS {
             true => to_milliseconds(time) - call.instant(at)?,
             false => 0,
@@ -239,7 +240,7 @@ fn floor_in_flink(unit: &str, time: &str) -> String {
     }
 }
 
-/// The width is a number and `MONTH`, `SECOND` or `MILLISECOND`.
+/// Flink SQL for `time_bucket`. The width is a number and `MONTH`, `SECOND` or `MILLISECOND`.
 fn bucket_in_flink(arguments: &[String]) -> Option<String> {
     let (width, unit) = arguments.first()?.split_once(' ')?;
     let count = |time: &str| match unit {
@@ -286,7 +287,7 @@ fn difference_in_flink(arguments: &[String]) -> Option<String> {
     let [unit, from, to] = arguments else {
         return None;
     };
-    // Flink computes a difference in whole seconds.
+    // Flink computes differences in whole seconds, so milliseconds use epoch arithmetic below.
     let [start, end] = [from, to].map(|time| floor_in_flink(unit, time));
     Some(match unit.as_str() {
         "MILLISECOND" => format!("({} - {})", epoch_ms_in_flink(to), epoch_ms_in_flink(from)),

@@ -146,7 +146,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// As in Flink, the first of an odd number of digits becomes a zero byte.
+/// Decodes hex digits. As in Flink, the first of an odd number of digits becomes a zero byte.
 fn unhex(digits: &str) -> Option<Vec<u8>> {
     let half = |digit: &u8| char::from(*digit).to_digit(16);
     let byte = |pair: &[u8]| match pair {
@@ -160,7 +160,8 @@ fn bytes(bytes: Vec<u8>) -> Value<'static> {
     Value::Bytes(bytes.into())
 }
 
-/// As in Java, a character that the set lacks becomes `?`, and `UTF-16` has a byte order mark.
+/// Encodes a string in a character set. As in Java, an unmappable character becomes `?`, and
+/// `UTF-16` has a byte order mark.
 fn encode<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let text = call.text(0)?;
     let up_to = |last: char| {
@@ -185,7 +186,7 @@ fn encode<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     Ok(bytes(encoded))
 }
 
-/// Malformed bytes become U+FFFD.
+/// Decodes bytes in a character set. Malformed input becomes U+FFFD.
 fn decode<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let ascii = |byte: &u8| match byte.is_ascii() {
         true => char::from(*byte),

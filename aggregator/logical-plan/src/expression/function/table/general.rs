@@ -115,7 +115,7 @@ fn extreme<'r>(call: &Arguments<'_, 'r>, wanted: Ordering) -> Outcome<'r> {
     let mut best = call.value(0).clone();
     for value in call.values_from(1) {
         let is_better = call.order(value, &best)? == wanted;
-        // A text that was compared as a number is that number from here on.
+        // If a string was compared with a number, convert the winner to a number.
         let are_numbers = value.is_number() != best.is_number();
         if is_better {
             best = value.clone();

@@ -1,4 +1,4 @@
-//! Functions over histograms, which are JSON objects. Flink has none.
+//! Functions over histograms, which are JSON objects. Flink has no equivalents.
 
 use streamgauge_aggregates::accumulator::histogram::{Histogram, count_value, rounded};
 

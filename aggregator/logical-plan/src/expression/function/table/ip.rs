@@ -1,6 +1,6 @@
-//! Functions over IP addresses, which are texts. Flink has none.
+//! Functions over IP addresses, which are strings. Flink has no equivalents.
 //!
-//! An IPv4 address is computed in its mapped form, `::ffff:192.0.2.7`, so both spellings are equal.
+//! IPv4 addresses are processed in their mapped form, `::ffff:192.0.2.7`, so both forms are equal.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -86,7 +86,7 @@ fn in_subnet<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     for at in 1..call.values.len() {
         let (network, bits) = read_subnet(call.text(at)?)
             .ok_or_else(|| call.error("needs a subnet such as 10.0.0.0/8"))?;
-        // `::/0` has no IPv4 address.
+        // A short IPv6 prefix such as `::/0` must not match IPv4 addresses.
         let is_of_family = address.is_ipv6() || bits >= MAPPED_BITS;
         if is_of_family && prefix(address, bits) == prefix(network, bits) {
             return Ok(Value::Bool(true));
@@ -95,13 +95,13 @@ fn in_subnet<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     Ok(Value::Bool(false))
 }
 
-/// Literal subnets, as their first and last addresses: sorted, and without those within others.
-/// One list is for IPv4 addresses, and one for the others.
+/// Literal subnets as sorted ranges of first and last address, omitting subnets inside others. The
+/// first list is for IPv4 addresses, and the second for IPv6.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subnets(Arc<[Vec<(u128, u128)>; 2]>);
 
 impl Subnets {
-    /// `None` unless all are literals.
+    /// Builds the ranges from a call's subnet arguments. `None` unless all are valid literals.
     pub fn of(arguments: &[Node]) -> Option<Subnets> {
         let subnets = arguments.iter().map(|argument| match argument {
             Node::Literal(Value::String(text)) => read_subnet(text),
@@ -148,7 +148,7 @@ fn subnet_of<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     Ok(string(format!("{}/{bits}", network.to_canonical())))
 }
 
-/// Reads an address as logs have it: also with a port, in brackets, or with a zone.
+/// Parses an address as it appears in logs: optionally with a port, brackets or an IPv6 zone.
 pub(in crate::expression) fn address(text: &str) -> Option<IpAddr> {
     let text = text.trim();
     let address = text.parse().ok().or_else(|| {
@@ -160,7 +160,8 @@ pub(in crate::expression) fn address(text: &str) -> Option<IpAddr> {
     address.map(|it: IpAddr| it.to_canonical())
 }
 
-/// The address and the length of its prefix in the mapped form. An address alone is a subnet too.
+/// Parses a subnet into its address and its prefix length in the IPv6-mapped form. An address
+/// without a prefix length is a single-host subnet.
 pub(in crate::expression) fn read_subnet(text: &str) -> Option<(IpAddr, u32)> {
     let text = text.trim();
     let Some((network, bits)) = text.split_once('/') else {
@@ -171,7 +172,7 @@ pub(in crate::expression) fn read_subnet(text: &str) -> Option<(IpAddr, u32)> {
     (bits <= Ipv6Addr::BITS).then_some((network, bits))
 }
 
-/// The first `bits` of the mapped form.
+/// Masks an address, in its IPv6-mapped form, to its first `bits` bits.
 fn prefix(address: IpAddr, bits: u32) -> Ipv6Addr {
     let mapped = match address {
         IpAddr::V4(address) => address.to_ipv6_mapped(),

@@ -13,7 +13,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Map,
         from_pairs,
     )
-    // `respell` turns the brackets into those of a call.
+    // The parser reads `MAP[…]` as an ordinary call, which resolves through the alias.
     .syntax("MAP")
     .aliases(&["map"])
     .repeated(2)
@@ -83,7 +83,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         ),
 ];
 
-/// As in Flink, empty pairs at the end are dropped, and a pair without a separator has no value.
+/// Implements `str_to_map`. As in Flink, trailing empty pairs are dropped, and a pair without a
+/// separator has a NULL value.
 fn from_text<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let text = call.text(0)?;
     let (mut pairs, mut start) = (Vec::new(), 0);

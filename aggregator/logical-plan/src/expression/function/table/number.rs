@@ -1,7 +1,7 @@
 //! Functions over numbers.
 //!
-//! The standard library leaves sines and logarithms to the system, so they come from `libm`, which
-//! gives the same bits on every broker.
+//! Sines and logarithms come from `libm`, which gives the same bits on every broker. The standard
+//! library's results depend on the platform.
 
 use std::f64::consts::{E, PI};
 
@@ -239,7 +239,7 @@ pub const MOD: Function = Function::new("mod(x, y)", &[Number, Divisor], Returns
 .doc("The remainder, which has the sign of `x`")
 .example("mod(-7, 3)", "-1");
 
-/// Processors differ in the sign that they give a NaN.
+/// Wraps a double as a value. Normalises NaN, since its sign differs between processors.
 fn double(result: f64) -> Value<'static> {
     Value::Double(if result.is_nan() { f64::NAN } else { result })
 }
@@ -248,7 +248,7 @@ fn of_double(call: &Arguments<'_, '_>, function: fn(f64) -> f64) -> Outcome<'sta
     Ok(double(function(call.double(0)?)))
 }
 
-/// An exact number stays exact, and a double stays a double.
+/// Applies `of_decimal` if the first argument is an exact number, and otherwise `of_double`.
 fn exactly(
     call: &Arguments<'_, '_>,
     of_decimal: impl Fn(Decimal) -> Decimal,

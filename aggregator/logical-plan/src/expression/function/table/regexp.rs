@@ -159,7 +159,7 @@ fn is_match(call: &Arguments<'_, '_>) -> Fallible<bool> {
     Ok(pattern(call)?.is_match(call.text(0)?))
 }
 
-/// All matches. As in Java, an empty match may directly follow another match.
+/// Iterates over all matches. As in Java, an empty match may directly follow another match.
 pub(super) fn matches(
     call: &Arguments<'_, '_>,
     regex: &Regex,
@@ -214,7 +214,8 @@ fn extract_all<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     call.array(parts)
 }
 
-/// As in PostgreSQL, an empty match does not count at an end of the text or after another match.
+/// Splits a string at each match. As in PostgreSQL, an empty match is ignored at either end of the
+/// string and directly after another match.
 fn split<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, mut parts, mut start) = (call.text(0)?, Vec::new(), 0);
     for found in matches(call, pattern(call)?, text) {

@@ -8,7 +8,7 @@ use streamgauge_formats::decode::child_count;
 use super::prelude::*;
 use crate::expression::function::arguments::to_count;
 
-/// The longest set of characters to trim or translate. Each character of a text is sought in it.
+/// Size limit for the character set of a trim or `translate`, which is searched for each character.
 const CHARACTER_SET_BYTES_MAX: usize = 1024;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -304,7 +304,7 @@ fn character_set<'c>(call: &Arguments<'c, '_>, at: usize) -> Fallible<&'c str> {
 }
 
 fn lower(text: &str) -> String {
-    // Only this letter's case depends on its neighbours.
+    // Sigma is the only letter whose lower case depends on its neighbours.
     match text.contains('Σ') {
         true => text.to_lowercase(),
         false => in_case(text.to_ascii_lowercase(), char::to_lowercase),
@@ -315,8 +315,8 @@ fn upper(text: &str) -> String {
     in_case(text.to_ascii_uppercase(), char::to_uppercase)
 }
 
-/// Converts the letters outside ASCII. The standard library converts each character by itself from
-/// the first of those on.
+/// Converts the case of the non-ASCII letters only. The standard library would convert every
+/// character individually from the first non-ASCII one onwards.
 fn in_case<L: Iterator<Item = char>>(text: String, convert: fn(char) -> L) -> String {
     if text.is_ascii() {
         return text;
@@ -360,7 +360,8 @@ fn substring<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     Ok(string(part))
 }
 
-/// As in Flink, an empty text has no parts, and an empty separator stands for white space.
+/// The part at a 0-based index. As in Flink, an empty string has no parts, and an empty separator
+/// splits at white space.
 fn split_index<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, separator, index) = (call.text(0)?, call.text(1)?, call.whole(2)?);
     let index = usize::try_from(index).ok().filter(|_| !text.is_empty());
@@ -371,7 +372,8 @@ fn split_index<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     Ok(part.map_or(Value::Null, string))
 }
 
-/// As in PostgreSQL, an empty separator does not split.
+/// The part at a 1-based index, counted from the end if negative. As in PostgreSQL, an empty
+/// separator does not split.
 fn split_part<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (separator, number) = (call.text(1)?, call.whole(2)?);
     let skipped = to_count(number.saturating_abs()).checked_sub(1);
@@ -404,7 +406,7 @@ fn split_part_in_flink(arguments: &[String]) -> Option<String> {
         .then(|| format!("CASE WHEN {index} IS NOT NULL AND {text} IS NOT NULL THEN {part} END"))
 }
 
-/// `arrange` puts the text and its padding in order.
+/// Pads or truncates a string to a length. `arrange` decides on which side the padding goes.
 fn pad<'r>(
     call: &Arguments<'_, 'r>,
     arrange: for<'t> fn(&'t str, &'t str) -> [&'t str; 2],
@@ -423,7 +425,7 @@ fn pad<'r>(
 fn replace<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, old, new) = (call.text(0)?, call.text(1)?, call.text(2)?);
     let (mut result, mut rest) = (String::with_capacity(text.len() + new.len().min(64)), text);
-    // An empty text occurs before each character, and at the end.
+    // An empty `old` matches before each character, and at the end.
     let first_length = |rest: &str| rest.chars().next().map(char::len_utf8);
     while let Some(at) = memmem::find(rest.as_bytes(), old.as_bytes()) {
         result.extend([&rest[..at], new]);
@@ -447,7 +449,7 @@ fn translate<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let mut result = String::new();
     let replacements = to.chars().map(Some).chain(std::iter::repeat(None));
     let mut pairs: Vec<(char, Option<char>)> = from.chars().zip(replacements).collect();
-    // The sort is stable, so the first of equal characters counts.
+    // The sort is stable, so a character that is repeated in `from` keeps its first mapping.
     pairs.sort_by_key(|(known, _)| *known);
     pairs.dedup_by_key(|(known, _)| *known);
     for letter in text.chars() {
@@ -458,7 +460,7 @@ fn translate<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     Ok(string(result))
 }
 
-/// As in Flink, a position outside the text leaves it as it is.
+/// Replaces part of a string. As in Flink, a position outside the string leaves it unchanged.
 fn overlay<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, new, from) = (call.text(0)?, call.text(1)?, call.count(2)?);
     let length = match call.optional(3, Arguments::whole)? {
@@ -472,7 +474,8 @@ fn overlay<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     call.join([before, new, split_after(rest, length).1], "")
 }
 
-/// As in Flink, an empty part is at position 1 wherever the search begins.
+/// The 1-based position of `part` after `skipped` characters, or 0. As in Flink, an empty `part` is
+/// always at position 1.
 fn position(text: &str, part: &str, skipped: usize) -> Value<'static> {
     if part.is_empty() {
         return integer(1);

@@ -343,7 +343,7 @@ fn part(call: &Arguments<'_, '_>, part: TimePart) -> Outcome<'static> {
 
 pub(super) fn add<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let unit = call.constant(0, Constant::unit)?;
-    // Hours elapse whatever the clocks show.
+    // Add units shorter than a day as elapsed time, unaffected by changes of the UTC offset.
     let step_ms = Some(unit.about_ms()).filter(|it| *it >= DAY_MS);
     call.timestamp(
         1,
@@ -374,8 +374,8 @@ fn read(call: &Arguments<'_, '_>, zone: Option<&TimeZone>) -> Fallible<Option<Da
     Ok(time.and_then(from_milliseconds))
 }
 
-/// Reads the first argument as a number of units since the epoch. A double goes by the digits that
-/// JSON would have, so that both give the same millisecond.
+/// Reads the first argument as a number of units since the epoch. A double is read by its JSON
+/// digits, so that it gives the same millisecond as the JSON number would.
 fn from_epoch(call: &Arguments<'_, '_>, unit_ms: i64) -> Fallible<Option<DateTime>> {
     let number = call.number(0)?;
     let exact = number
@@ -389,8 +389,8 @@ pub(super) fn zone(call: &Arguments<'_, '_>, at: usize) -> Fallible<TimeZone> {
     find_zone(call.text(at)?).ok_or_else(|| call.error("the time zone is unknown"))
 }
 
-/// As in Flink, a text that is no time gives NULL, and a time that the clocks show twice is the
-/// later one.
+/// Converts a local time between zones. As in Flink, an invalid time gives NULL, and an ambiguous
+/// local time resolves to the later instant.
 fn convert_zone<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (from, to) = (zone(call, 1)?, zone(call, 2)?);
     let instant =

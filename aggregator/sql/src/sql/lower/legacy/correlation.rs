@@ -1,5 +1,5 @@
-//! Takes the references to the outer query out of a subquery of WHERE. Each equality between the
-//! two becomes a column of the subquery, on which it is joined.
+//! Decorrelates a subquery in WHERE. The inner side of each equality with the outer query becomes a
+//! column of the subquery, which is then joined on that column.
 
 use streamgauge_logical_plan::logical::Relation;
 use streamgauge_logical_plan::syntax::{
@@ -11,7 +11,7 @@ use crate::sql::lower::block::expanded;
 use crate::sql::lower::condition::{conjunction, conjuncts};
 use crate::sql::lower::query::Target;
 
-/// The conjuncts of a subquery's WHERE, by the tables that they read.
+/// The conjuncts of a subquery's WHERE, grouped by whether they read inner or outer tables.
 #[derive(Default)]
 pub(super) struct Correlation {
     own: Vec<Expr>,
@@ -22,7 +22,7 @@ pub(super) struct Correlation {
 }
 
 impl Correlation {
-    /// Also returns the query, if it is a single SELECT.
+    /// Classifies the conjuncts of the subquery's WHERE. Also returns its body if that is a SELECT.
     pub fn read(subquery: &Subquery) -> Result<(Correlation, Option<&Select>), Refusal> {
         let mut found = Correlation::default();
         let Body::Select(select) = &subquery.query.body else {
@@ -55,8 +55,8 @@ impl Correlation {
 }
 
 impl Lowering<'_> {
-    /// Lowers a subquery with these columns, or else its own, and then the inner sides of its keys.
-    /// An aggregation is also grouped by those.
+    /// Lowers a subquery without its correlated conjuncts. It selects `columns` (its own if that is
+    /// empty), then the inner side of each key. An aggregation is also grouped by these keys.
     pub(super) fn decorrelated(
         &mut self,
         select: &Select,
@@ -99,7 +99,7 @@ impl Lowering<'_> {
     }
 }
 
-/// A part of a subquery, as the query around it would have it.
+/// Rebinds the outer references in a subquery's expression for use in the enclosing query.
 pub(super) fn in_outer_query(expr: &Expr, subquery: &Subquery) -> Expr {
     expr.replaced(|node| {
         let (_, value) = subquery

@@ -1,5 +1,5 @@
-//! LATERAL subqueries that equate their own columns with those of the tables before them. Such a
-//! subquery is an ordinary one, joined on these equalities. Its LIMIT applies to each key.
+//! Lowers LATERAL subqueries that equate their own columns with those of preceding tables. Each
+//! becomes an ordinary subquery, joined on these equalities. Its LIMIT applies per key.
 
 use streamgauge_logical_plan::logical::{NamedScalar, Operator, Relation};
 use streamgauge_logical_plan::syntax::{Body, Refusal, Subquery, Word};
@@ -11,7 +11,7 @@ use crate::sql::lower::query::Target;
 use crate::sql::lower::{Lowering, outer_names};
 
 impl Lowering<'_> {
-    /// `number` is that of the subquery in FROM, and `first` the first table there.
+    /// Lowers a LATERAL subquery at position `number` in FROM. `first` is the first table in FROM.
     pub(in crate::sql::lower) fn lateral(
         &mut self,
         subquery: &Subquery,

@@ -1,4 +1,4 @@
-//! Subqueries as the legacy planner lowers them. Stored jobs have the state of these joins.
+//! Subquery lowering of the legacy planner, kept because stored jobs have state for its joins.
 
 mod correlation;
 mod lateral;

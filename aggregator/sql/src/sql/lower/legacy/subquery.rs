@@ -1,4 +1,5 @@
-//! The legacy planner's subqueries of WHERE: regular joins, in which a row has at most one partner.
+//! Lowers subqueries in WHERE for the legacy planner, to regular joins with at most one match per
+//! row.
 //!
 //! | Condition          | Join  | Right side                    | Then keeps         |
 //! |--------------------|-------|-------------------------------|--------------------|
@@ -27,7 +28,7 @@ const COUNTS: [&str; 3] = ["COUNT", "COUNT_IF", "APPROX_COUNT_DISTINCT"];
 /// `[NOT] EXISTS (query)`, or `values [NOT] IN (query)`.
 struct Membership<'t> {
     word: Word,
-    /// Empty for EXISTS.
+    /// The values on the left of IN. Empty for EXISTS.
     values: Vec<Expr>,
     query: &'t Subquery,
     is_negated: bool,
@@ -83,7 +84,8 @@ impl Lowering<'_> {
                     .suggest("write NOT EXISTS"));
             }
         };
-        // NOT IN is not true either if the subquery has a NULL, or has any row for a NULL.
+        // NOT IN also drops a row if the subquery has a NULL, or if the row's value is NULL and the
+        // subquery is not empty.
         let (_, members) = self.member_rows(&outer, test)?;
         let mut project = self.all_of(&members, &word.place());
         if let Some(member) = project.columns.first_mut() {
@@ -100,7 +102,7 @@ impl Lowering<'_> {
         Ok(outer.without_partner(right, &on, is_null, word).relation)
     }
 
-    /// The rows of the subquery: its values, or a constant for EXISTS, and then its keys.
+    /// Lowers an IN or EXISTS subquery to its values (a constant for EXISTS), then its keys.
     fn member_rows(
         &mut self,
         outer: &Outer<'_>,
@@ -108,7 +110,8 @@ impl Lowering<'_> {
     ) -> Result<(Correlation, Relation), Refusal> {
         let (word, place) = (&test.word, test.word.place());
         let (correlation, clauses) = Correlation::read(test.query)?;
-        // Grouped by the keys, such an aggregation would lack its row for a key without input.
+        // Reject an aggregation without GROUP BY: once grouped by the correlation keys, it would
+        // lose its row for a key without input.
         if let Some(clauses) = clauses.as_ref().filter(|_| !correlation.is_empty())
             && (clauses.grouping.as_ref()).map_or(clauses.is_aggregated(), |it| it.by.is_empty())
         {
@@ -146,8 +149,8 @@ impl Lowering<'_> {
         Ok((correlation, relation))
     }
 
-    /// Joins the aggregates of each scalar subquery, and computes its value from them. So the value
-    /// is also right where the subquery has no rows.
+    /// Filters by a condition with scalar subqueries. It joins each subquery's aggregates and
+    /// computes the value after the join, so the value is also correct if the subquery has no rows.
     fn scalars(&mut self, mut outer: Outer<'_>, written: &Expr) -> Result<Relation, Refusal> {
         let is_test = |it: &&Expr| {
             matches!(it.kind(), Kind::Quantified)
@@ -176,7 +179,7 @@ impl Lowering<'_> {
             let (results, keys) = columns.split_at(calls.len().min(columns.len()));
             let mut on = outer.correlated(&correlation, keys);
             let is_own = |it: &Expr| it.subquery().is_some() && it.span() == node.span();
-            // NULL satisfies no comparison, so a row needs a partner then.
+            // If the value is compared directly, an inner join can suffice: NULL never matches.
             let is_compared = operators(condition.operator()).is_some()
                 && condition.operands().into_iter().any(is_own);
             let joined = self.with_parameters(&over_results(value, results))?;
@@ -218,7 +221,7 @@ impl<'t> Membership<'t> {
 }
 
 impl Outer<'_> {
-    /// Gives the columns of a subquery names that no expression of the outer query has.
+    /// Renames a subquery's columns so that they cannot clash with names in the outer query.
     fn hidden(&self, mut right: Relation, word: &Word) -> Result<(Relation, Vec<Expr>), Refusal> {
         right.name = format!("$subquery{}", self.relation.scope().len());
         let names = Vec::from_iter((0..width(&right)).map(|at| format!("{}_{at}", right.name)));
@@ -226,7 +229,7 @@ impl Outer<'_> {
         Ok((right, names.iter().map(|name| word.column(name)).collect()))
     }
 
-    /// The conditions that the subquery had on the outer tables. `keys` are its key columns.
+    /// The join conditions for a subquery's correlated conjuncts. `keys` are its key columns.
     fn correlated(&self, correlation: &Correlation, keys: &[Expr]) -> Vec<Scalar> {
         let keys = keys.iter().zip(&correlation.keys);
         let equalities = keys.map(|(column, (_, value))| self.equality(column, value));
@@ -239,7 +242,7 @@ impl Outer<'_> {
         self.scalar(value).binary(BinaryOperator::Eq, &column)
     }
 
-    /// An expression over the outer tables.
+    /// Lowers an expression over the outer tables.
     fn scalar(&self, expr: &Expr) -> Scalar {
         self.spelling.normal(expr).to_scalar(None)
     }
@@ -258,7 +261,7 @@ impl Outer<'_> {
         self
     }
 
-    /// An anti join. The first of `columns` is never NULL in a partner.
+    /// Builds an anti join. The first of `columns` must never be NULL in a matching right row.
     fn without_partner(
         self,
         right: Relation,
@@ -274,7 +277,7 @@ impl Outer<'_> {
     }
 }
 
-/// The value of a subquery as an operand, with a column in place of each aggregate.
+/// Rewrites a scalar subquery's value, replacing each aggregate by its column in `results`.
 fn over_results(value: &Expr, results: &[Expr]) -> Expr {
     let (word, mut results) = (value.word(), results.iter().cloned());
     let value = value.replaced(|node| {

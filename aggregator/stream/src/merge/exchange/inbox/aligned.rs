@@ -1,19 +1,21 @@
-//! The rounds of a stage that [aligns](streamgauge_physical_plan::tree::Stages::aligns) its
+//! Forms the rounds of a stage that [aligns](streamgauge_physical_plan::tree::Stages::aligns) its
 //! barriers.
 //!
-//! Combine gives each flush an id, and has all of stage 0 report at the same watermarks. So all
-//! senders send the same barriers, and a round is *whole* if it passes that of each.
+//! Combine gives each flush an id, and makes all tasks of stage 0 emit at the same watermarks. So
+//! all senders send the same barriers. A round is *whole* if it consumes that barrier from every
+//! sender.
 //!
 //! If combine fails during a flush, some senders have barriers that the others lack. These are
-//! dropped: their rows are released, but belong to the next whole round, and the watermark waits.
-//! In front of a lookup, the rows wait too, because the rest of the flush may have had versions.
+//! dropped: their rows are released, but belong to the next whole round, and the watermark does not
+//! advance. Before a lookup, the rows are held too, since the rest of the flush may have had table
+//! versions.
 
 use std::collections::BTreeSet;
 
 use super::{Inbox, Round, Sender};
 use crate::operators::exchange::format::Barrier;
 
-/// The identity of a barrier: its flush, and its watermark unless it ends the flush.
+/// The identity of a barrier: its flush id, and its watermark unless it ends the flush.
 type Name = (u64, Option<i64>);
 
 fn name(barrier: &Barrier) -> Option<Name> {
@@ -46,7 +48,7 @@ impl Inbox {
         Some(round)
     }
 
-    /// A sender whose first barrier the others will never have.
+    /// Finds a sender whose first barrier must be dropped, because the others will never send it.
     fn sender_of_unshared(&self) -> Option<i32> {
         let heads = self.senders.iter();
         let heads = Vec::from_iter(heads.filter_map(|(at, it)| Some((*at, it.head()?))));
@@ -66,12 +68,13 @@ impl Inbox {
             .map(|sender| BTreeSet::from_iter(sender.segments.iter().filter_map(|it| name(&it.1))));
         let shared = names.reduce(|one, other| &one & &other)?;
         let is_shared = |head: &Barrier| name(head).is_some_and(|it| shared.contains(&it));
-        // Two combiners can append their flushes in different orders, and then any one must go.
+        // If two combiners' flushes arrived in different orders, all are shared; drop any one.
         let unshared = heads.iter().find(|(_, head)| !is_shared(head));
         (!shared.is_empty()).then(|| unshared.map_or(*at, |it| it.0))
     }
 
-    /// Releases the first segment of a sender, and passes no time with its barrier.
+    /// Drops a sender's first barrier without advancing time. Its segment is released, or joins the
+    /// next segment if the stage awaits table versions.
     fn drop_barrier(&mut self, sender: i32) -> Option<Round> {
         let sender = self.senders.get_mut(&sender)?;
         let (mut items, dropped) = sender.segments.pop_front()?;
@@ -93,7 +96,7 @@ impl Inbox {
         })
     }
 
-    /// Adds how far all senders have come with the last whole round.
+    /// Fills in `round` with the progress that all senders had made at the last whole round.
     fn with_progress(&self, round: Barrier) -> Option<Barrier> {
         let passed = || self.senders.values().map(|it| &it.passed);
         Some(Barrier {

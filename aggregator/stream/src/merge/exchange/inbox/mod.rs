@@ -1,12 +1,13 @@
-//! The receiving side of an exchange: takes each item once, and aligns the senders by their
-//! barriers.
+//! The receiving side of an exchange: deduplicates items, and aligns the senders by their barriers.
 //!
 //! A sender's items up to its next barrier are a *segment*. A *round* releases the first segment of
-//! each sender, and passes the barriers of the lowest rank. So a row arrives at the watermark at
-//! which its sender has made it, and before the watermark that its sender has reached with it.
+//! each sender, and consumes the barriers of the lowest rank. So a row is processed at the
+//! watermark at which its sender produced it, and before the watermark that the sender reached with
+//! it.
 //!
-//! A flush without records leaves the rank as it is, so the barrier of each sender ends a round.
-//! Repeated barriers are therefore dropped, or each stage would multiply them by its senders.
+//! A flush without records does not change the rank, so each sender's barrier would end a round of
+//! its own. Repeated barriers are therefore dropped, or each stage would multiply them by its
+//! senders.
 
 mod aligned;
 
@@ -19,44 +20,46 @@ use streamgauge_physical_plan::tree::Stages;
 
 use crate::operators::exchange::format::{Barrier, Item, Record, items};
 
-/// First segments of this size are released without waiting for the other senders.
+/// Once the senders' first segments total this size, they are released without alignment.
 const EARLY_BYTES: Knob<usize> = Knob {
     production: 1 << 20,
     test: 300,
 };
-/// The same in a stage that needs whole rounds: to restore the order of the results that it
-/// gathers, or to take a table's versions before the rows that are looked up in it.
+/// Replaces `EARLY_BYTES` in a stage that needs whole rounds: to restore the order of the results
+/// that it gathers, or to apply a table's versions before the rows that look them up.
 const GATHERED_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug)]
 pub(super) struct Inbox {
     senders: BTreeMap<i32, Sender>,
-    /// Their items are taken as they come.
+    /// The other tasks of the same stage. Their items need no barrier alignment.
     peers: BTreeMap<i32, Sender>,
     early_bytes: usize,
-    /// See [`Stages::aligns`].
+    /// True if only barriers that all senders have sent are passed. See [`Stages::aligns`].
     pub aligns: bool,
-    /// See [`Stages::awaits_versions`].
+    /// True if a round's table versions must be applied before its rows. See
+    /// [`Stages::awaits_versions`].
     awaits_versions: bool,
-    /// The senders whose last record has left a gap. Not in snapshots.
+    /// The next expected item number of each sender whose last record left a gap. Not in snapshots.
     gaps: BTreeMap<i32, u64>,
 }
 
 #[derive(Debug)]
 struct Sender {
-    /// The number of the next item.
+    /// The sequence number of the next expected item.
     next: u64,
-    /// The last barrier that was passed, with the latest time by the clock at its position.
+    /// The last barrier consumed. Its `due.over_at` is the maximum of all barriers at its position.
     passed: Barrier,
     segments: VecDeque<(Vec<u8>, Barrier)>,
-    /// The items after the last barrier.
+    /// The encoded items received since the last barrier.
     open: Vec<u8>,
 }
 
 pub struct Round {
     /// The encoded items of each sender.
     pub segments: Vec<Vec<u8>>,
-    /// `None` if the items are released early.
+    /// The barrier that ends the round; `None` if the items are released early because of their
+    /// size.
     pub barrier: Option<Barrier>,
 }
 
@@ -89,7 +92,8 @@ impl Inbox {
         }
     }
 
-    /// Queues the items that are new. Returns false, and ignores the record, if it leaves a gap.
+    /// Queues a record's items, skipping duplicates. Returns false, and ignores the record, if
+    /// earlier items are missing.
     pub fn add(&mut self, record: &Record<'_>) -> Result<bool, CodecError> {
         let peer = self.peers.get_mut(&record.sender);
         let Some(sender) = self.senders.get_mut(&record.sender).or(peer) else {
@@ -125,7 +129,8 @@ impl Inbox {
         self.peers.contains_key(&sender)
     }
 
-    /// The items of the peers with this barrier, if there are any.
+    /// Takes the items queued by peers as a round that ends with `barrier`; `None` if there are
+    /// none.
     pub fn round_of_peers(&mut self, barrier: Barrier) -> Option<Round> {
         let open = self
             .peers
@@ -144,7 +149,8 @@ impl Inbox {
         }
         let heads = self.senders.values().filter_map(|it| it.segments.front());
         let rank = heads.map(|(_, barrier)| barrier.rank()).min();
-        // A sender without a further barrier may have reached that rank already.
+        // Wait until all senders have reached that rank, by a queued barrier or the last one
+        // passed.
         let has_reached = |rank: &_| self.senders.values().all(|it| it.reach().rank() >= *rank);
         let Some(rank) = rank.filter(has_reached) else {
             return self.early_round();
@@ -160,8 +166,8 @@ impl Inbox {
         self.end_round(round, |barrier| barrier.rank() == rank)
     }
 
-    /// Releases the first segment of each sender, and passes the barriers that `is_passed`. The
-    /// round's barrier is `round` with what those request.
+    /// Releases the first segment of each sender, and consumes the barriers for which `is_passed`
+    /// holds. Their requests are merged into `round`, which becomes the round's barrier.
     fn end_round(
         &mut self,
         mut round: Barrier,
@@ -192,7 +198,8 @@ impl Inbox {
         })
     }
 
-    /// The first segments, if they are too large to wait.
+    /// Releases the senders' first segments without a barrier, if they total at least
+    /// `early_bytes`.
     fn early_round(&mut self) -> Option<Round> {
         let firsts = self.senders.values_mut().map(|it| it.first().len());
         (firsts.sum::<usize>() >= self.early_bytes).then(|| {
@@ -204,7 +211,8 @@ impl Inbox {
         })
     }
 
-    /// The watermark once all that is queued, and the records with these watermarks, are released.
+    /// The watermark after all queued items, and later records up to each sender's `ahead`
+    /// watermark.
     pub fn watermark_after(&self, ahead: impl Fn(i32) -> Option<i64>) -> i64 {
         let watermarks = self.senders.iter().map(|(at, sender)| {
             let last = sender.segments.back().map_or(&sender.passed, |it| &it.1);
@@ -217,7 +225,7 @@ impl Inbox {
         self.gaps.first_key_value().map(|(at, next)| (*at, *next))
     }
 
-    /// The number of items so far, by sender.
+    /// The number of items received so far from each sender.
     pub fn counts(&self) -> impl Iterator<Item = (i32, u64)> {
         self.senders.iter().map(|(at, sender)| (*at, sender.next))
     }
@@ -257,12 +265,14 @@ impl Inbox {
 }
 
 impl Sender {
-    /// The barrier up to which the next round has all items of this sender.
+    /// The sender's progress for the next round: its first queued barrier, or else the last one
+    /// passed.
     fn reach(&self) -> &Barrier {
         self.segments.front().map_or(&self.passed, |it| &it.1)
     }
 
-    /// True if a barrier has no items before it, and tells nothing that the last one has not.
+    /// True if `barrier` is redundant: no items precede it, and it adds nothing to the previous
+    /// one.
     fn is_repeated_by(&self, barrier: &Barrier) -> bool {
         let last = self.segments.back().map_or(&self.passed, |it| &it.1);
         let state = |it: &Barrier| (it.rank(), it.is_backlog, it.is_idle, it.ends_batch);
@@ -273,8 +283,9 @@ impl Sender {
             && barrier.first_time == i64::MAX
     }
 
-    /// Takes the first segment without its barrier. If that has yet to come, it is no repetition:
-    /// a stage that gathers the results holds these items until a barrier ends their batch.
+    /// Takes the first segment's items without its barrier. A barrier that is yet to arrive must
+    /// not be dropped as redundant, since a gathering stage holds these items until a barrier ends
+    /// their batch.
     fn release_early(&mut self) -> Vec<u8> {
         if self.segments.is_empty() && !self.open.is_empty() {
             self.passed.ends_batch = false;

@@ -1,8 +1,8 @@
 //! Interval joins, window joins and lookups.
 //!
-//! Each side keeps its tuples by key, for as long as partners can come. A new tuple is paired with
-//! those of the other side, so each pair is made once, whichever of the two comes first. If an
-//! outer join has found no partner for a tuple by its deadline, it passes the tuple on alone.
+//! Each side keeps its tuples by key, for as long as partners can arrive. A new tuple is paired
+//! with those of the other side, so each pair is made once, whichever of the two arrives first. If
+//! an outer join has found no partner for a tuple by its deadline, it emits the tuple unmatched.
 
 use std::collections::VecDeque;
 
@@ -33,12 +33,12 @@ pub(super) struct Partners {
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// In the order of their times.
+    /// Sorted by time.
     entries: VecDeque<Entry>,
-    /// The position of the first entry that is alone, or the number of entries.
+    /// The index of the first entry with `is_alone`, or the number of entries if there is none.
     first_alone: usize,
-    /// The deadline of the first entry and the time of the last one, if there are any. Most tuples
-    /// need no more of the entries, which are rarely in the processor's cache.
+    /// The first entry's deadline and the last entry's time, if any. They spare most tuples from
+    /// reading `entries`, which is rarely in the CPU cache.
     first_deadline: i64,
     last_time: i64,
 }
@@ -46,15 +46,15 @@ struct Kept {
 #[derive(Debug)]
 struct Entry {
     tuple: Tuple,
-    /// All partners have come once the watermark is here.
+    /// The watermark at which all partners have arrived.
     deadline: i64,
-    /// True if the tuple is to be passed on at its deadline.
+    /// True if the tuple has no partner yet, and is to be emitted unmatched at its deadline.
     is_alone: bool,
 }
 
 impl Store<Partners> {
-    /// Takes a tuple, and passes on its pairs. An error says why the tuple, or a pair with it,
-    /// could not be evaluated.
+    /// Stores a tuple, and passes its pairs to `pass_on`. Returns an error if the tuple, or a pair
+    /// with it, could not be evaluated.
     pub fn add(
         &mut self,
         flow: &Flow,
@@ -140,7 +140,7 @@ impl Store<Partners> {
         })
     }
 
-    /// Returns the tuple without a partner whose deadline is the first.
+    /// Returns the unmatched tuple with the earliest deadline.
     pub fn pop_alone(&mut self) -> Option<Tuple> {
         self.fire(|_, partners| {
             let sides = partners.sides.iter_mut();
@@ -153,7 +153,7 @@ impl Store<Partners> {
         })?
     }
 
-    /// Drops the tuples that only late records could meet. See [`Store::expire_some`].
+    /// Drops the tuples that only late records could match. See [`Store::expire_some`].
     pub fn forget(&mut self, late_at: i64) -> bool {
         self.expire_some(late_at, |_, partners| {
             for side in &mut partners.sides {
@@ -171,7 +171,7 @@ impl Store<Partners> {
 }
 
 impl Table<Setting> {
-    /// Takes a version. If its join key cannot be computed, nothing will find it.
+    /// Stores a version of a table row. If its join key cannot be computed, no lookup finds it.
     pub fn add(
         &mut self,
         flow: &Flow,
@@ -200,8 +200,8 @@ impl Table<Setting> {
         has_value.map(drop)
     }
 
-    /// Passes on a tuple with each row that fits. The table is the input with the number `input`.
-    /// Returns whether the table has a row with the tuple's key; `None` if that key is NULL.
+    /// Joins a tuple with each matching row of this table, which is input number `input`. Returns
+    /// whether the table has a row with the tuple's key; `None` if that key is NULL.
     pub fn look_up(
         &self,
         flow: &Flow,
@@ -231,7 +231,7 @@ impl Table<Setting> {
     }
 }
 
-/// Replaces `key` by that of a tuple. Returns false if a part is NULL.
+/// Overwrites `key` with the join key of a tuple. Returns false if a part is NULL.
 fn encode_key(
     flow: &Flow,
     stage: &JoinStage,
@@ -272,7 +272,7 @@ impl Partners {
             *first_alone = if entry.is_alone { at } else { *first_alone + 1 };
         }
         if entries.is_empty() {
-            // Most keys have a single tuple on one of their sides.
+            // Allocate just one entry: most keys have a single tuple on one of their sides.
             entries.reserve_exact(1);
         }
         entries.insert(at, entry);

@@ -1,12 +1,12 @@
 //! The operator of a [`Flow`]: releases events in the order of their times,
 //! and takes them through the joins to the job's records, pattern or windows.
 //!
-//! Each stage has a store whose cells have deadlines. The timeline always takes the earliest
-//! deadline of all, and the earliest stage among equal ones. So a stage decides that a record is
-//! alone, or that an event has not come, only after everything before that time has passed it.
+//! Each stage has a store whose cells have deadlines. The timeline always fires the earliest
+//! deadline, and on a tie the earliest stage. So a stage decides that a record is unmatched, or
+//! that an event is absent, only after it has processed everything before that time.
 //!
-//! **Quiet streams.** The clock reaches deadlines like the watermark, but drops nothing. Records
-//! that come after all still find their partners and their partial matches.
+//! **Quiet streams.** The clock fires deadlines as the watermark does, but drops no state. Records
+//! that arrive later still find their partners and their partial matches.
 
 mod join;
 mod operator;
@@ -33,14 +33,14 @@ use join::{Partners, Side};
 pub(crate) struct Timeline {
     flow: Arc<Flow>,
     setting: Setting,
-    /// The entry first, then one stage for each join, which so has the number of its input.
+    /// The entry queue, then one stage per join, so a join's index equals the number of its input.
     stages: Vec<Stage>,
     /// Empty unless the flow aggregates.
     windows: Box<dyn Operator>,
     fold: Fold,
-    /// Tuples on their way, the next one last. Empty between two reports.
+    /// A stack of tuples to process, with the next one last. Empty between reports.
     work: Vec<Work>,
-    /// Empty between two reports.
+    /// Pattern matches that are still to be written. Empty between reports.
     matches: Matches,
     /// The `late_at` of the last complete report.
     late_at: i64,
@@ -48,14 +48,15 @@ pub(crate) struct Timeline {
     is_expiring: bool,
     /// The first item of the snapshot that is being written.
     head: Option<Vec<u8>>,
-    /// Memory for the key of a join.
+    /// A reusable buffer for a join key.
     key: Vec<u8>,
 }
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a job has only a few")]
 enum Stage {
-    /// The entry, or the place where a pattern waits for what outer joins pass on late.
+    /// The entry queue, or the queue that delays a pattern until outer joins have emitted their
+    /// unmatched tuples.
     Queue(Queue<Waiting>),
     Join(Store<Partners>),
     Table(Table<Setting>),
@@ -105,8 +106,8 @@ impl Timeline {
         }
     }
 
-    /// Does everything that is due at `over_at`. Returns false if the reporter was full before, or
-    /// had no room for the state.
+    /// Processes everything that is due at `over_at`. Returns false if it stopped early, because
+    /// the reporter was full or the state too large.
     fn advance(&mut self, over_at: i64, reporter: &mut dyn Reporter) -> bool {
         let mut steps = 0;
         loop {
@@ -176,8 +177,8 @@ impl Timeline {
         }
     }
 
-    /// Gives a tuple to its stage. Returns false if the stage needs it once more. An error says why
-    /// it is unreadable.
+    /// Passes a tuple to its stage. Returns false if the stage has not finished with it and needs
+    /// it again, or an error if the tuple is unreadable.
     fn take(&mut self, work: &Work, reporter: &mut dyn Reporter) -> Result<bool, String> {
         let (flow, at, tuple) = (&*self.flow, work.stage, &work.tuple);
         let is_joined = at == flow.inputs.len();
@@ -232,8 +233,8 @@ impl Timeline {
         self.fold.flush(&mut *self.windows, late_at);
     }
 
-    /// Drops what only late records could need. No partial match that expires here is a match.
-    /// See [`Store::expire_some`].
+    /// Drops the state that only late records could need. The partial matches that expire here
+    /// yield no match. See [`Store::expire_some`].
     fn forget(&mut self, late_at: i64) -> bool {
         self.stages.iter_mut().all(|stage| match stage {
             Stage::Join(partners) => partners.forget(late_at),
@@ -245,7 +246,7 @@ impl Timeline {
         })
     }
 
-    /// The time of the windows, given that of the job.
+    /// Converts a time of the job to that of its windows, which lags by the flow's result delay.
     fn delayed(&self, time: i64) -> i64 {
         time.saturating_sub(self.flow.result_delay_ms())
     }

@@ -1,6 +1,6 @@
-//! The timeline as the merger sees it.
+//! The timeline's implementation of `Operator`, the interface that the merger uses.
 //!
-//! Each item of a snapshot begins with a byte that says whose it is: the number of a stage,
+//! Each snapshot item begins with a byte that identifies its owner: the number of a stage,
 //! [`WINDOWS`] or [`HEAD`].
 
 use std::sync::Arc;
@@ -114,7 +114,7 @@ impl Operator for Timeline {
     }
 
     fn open_panes(&self) -> Vec<Window> {
-        // Combine goes by `next_due` instead.
+        // No panes are listed, because combine uses `next_due` for a timeline.
         Vec::new()
     }
 

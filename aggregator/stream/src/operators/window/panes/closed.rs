@@ -1,7 +1,7 @@
 //! The closed panes of a job with a floor, as values of [`Blocks`].
 //!
 //! A value has the aggregates of the pane that ends at the block's time, the result count of the
-//! window that ends then, or both. Later values of a group replace what they have.
+//! window that ends then, or both. A group's later values overwrite the fields that they contain.
 //!
 //! ```text
 //! value   results * 8 + flags (1 has aggregates, 2 has results, 4 is shown) unsigned | aggregates
@@ -24,7 +24,7 @@ pub(super) struct ClosedPanes {
     keeps_latest_only: bool,
     windows: WindowAssigner,
     layout: RowLayout,
-    /// Counters need the panes so far before the windows that can be revised.
+    /// How much longer panes are kept for counters, which look back before a revisable window.
     look_back_ms: i64,
 }
 
@@ -69,12 +69,12 @@ impl ClosedPanes {
         outcome
     }
 
-    /// True if the group has shown a window that ends later. This needs `keeps_latest_only`.
+    /// True if the group has a visible result for a later window. Requires `keeps_latest_only`.
     pub fn has_later_result(&self, end: i64, group: &[u8]) -> bool {
         self.blocks.latest_result(group) >= Some(end)
     }
 
-    /// No pane ends before this time.
+    /// A lower bound on the end times of the stored panes.
     pub fn first_end(&self) -> i64 {
         let kept_ms = self.windows.reach_ms().saturating_add(self.look_back_ms);
         (self.blocks.store.expiry()).map_or(i64::MAX, |expiry| expiry.saturating_sub(kept_ms))

@@ -24,21 +24,21 @@ use totals::{Totals, count_leading, direct_max, panes_within};
 
 const RECENT_PANES: usize = 32;
 
-/// The windows of a job, and what is reported of those without records.
+/// A job's window definition, and its settings for emitting empty windows.
 #[derive(Debug)]
 pub(crate) struct PaneRules {
     windows: WindowAssigner,
-    /// Recent panes by a hash of their start. All groups of a window ask for the same few.
+    /// Caches recent panes by a hash of their start. All groups of a window look up the same few.
     recent: Box<[Cell<Option<Pane>>; RECENT_PANES]>,
     /// See [`streamgauge_physical_plan::plan::Plan::forget_after_ms`].
     forget_after_ms: Option<i64>,
     /// The aggregates of a window without records.
     empty: Vec<Accumulator>,
-    /// True if such windows are reported, and have the values of earlier readings.
+    /// True if empty windows are emitted with the values of earlier readings.
     fills_gaps: bool,
     /// True if closed panes go to an archive.
     has_floor: bool,
-    /// True if the result counts of closed windows go there too.
+    /// True if the result counts of closed windows are archived too.
     counts_results: bool,
 }
 
@@ -78,30 +78,30 @@ impl PaneRules {
 /// One group: its panes, and how far its windows have been reported.
 #[derive(Debug)]
 pub(crate) struct PanesOfGroup {
-    /// In the order of time.
+    /// The group's panes, in time order.
     panes: VecDeque<PaneRow>,
     next: Option<Window>,
     /// Windows that end by this time have been reported, or can no longer be.
     reported_to: i64,
-    /// When the group is known, so that its windows without records are reported. Empty unless the
-    /// job wants these.
+    /// The periods in which the group's empty windows are emitted. Empty unless the job emits empty
+    /// windows.
     known: Vec<Known>,
-    /// Results of windows that may still get records.
+    /// What has been emitted for each window that may still receive records.
     reported: BTreeMap<Window, Reported>,
-    /// The windows among them that got records since.
+    /// The windows that have received records since they were emitted.
     changed: BTreeSet<Window>,
     totals: Option<Box<Totals>>,
     last_readings: LastReadings,
-    /// The memory of the panes.
+    /// The size of `panes` in memory.
     bytes: usize,
 }
 
 /// A stretch of time in which windows without records are reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Known {
-    /// Windows that end later: they come after the first one with records.
+    /// Covers windows that end after this time, the end of the first window with records.
     from: i64,
-    /// Windows that begin earlier.
+    /// Covers windows that begin before this time.
     until: i64,
 }
 
@@ -113,9 +113,10 @@ struct PaneRow {
 }
 
 impl PaneRow {
-    /// True if all windows of the pane are closed and reported. `next` is that of its group.
+    /// True if all windows of the pane are closed and reported. `next` is the group's next window.
     fn is_needless(&self, rules: &PaneRules, next: Option<Window>, late_at: i64) -> bool {
-        // Closed windows may still be due in the same report. None begins before the next one.
+        // Keep panes that closed windows may still need in this report. No due window begins before
+        // `next`.
         next.is_none_or(|next| self.span.end() <= next.start())
             && (rules.pane_at(self.span.start())).is_none_or(|pane| pane.last.is_closed_at(late_at))
     }
@@ -131,7 +132,7 @@ impl PanesOfGroup {
         if self.totals.as_ref().is_some_and(|totals| totals.have(span)) {
             self.totals = None;
         }
-        // Mostly it is the last pane.
+        // Search from the back, since the row usually belongs to the last pane.
         let later = self.panes.iter().rev();
         let later = later.take_while(|row| row.span.start() > span.start());
         let at = self.panes.len() - later.count();
@@ -175,7 +176,7 @@ impl PanesOfGroup {
         };
     }
 
-    /// Notes that a row changes the steps of counters in later windows that were reported.
+    /// Marks the already emitted later windows whose counter increases this row changes.
     fn note_successors(&mut self, rules: &PaneRules, pane: &Pane, row: &Aggregates, late_at: i64) {
         let first = self.panes.partition_point(|row| row.span < pane.span);
         let later = self.panes.range(first..);
@@ -256,7 +257,7 @@ impl PanesOfGroup {
             1 if layout.own.is_empty() => {
                 return reporter.report(window, &mut self.panes[first].aggregates, before);
             }
-            // The pane gets its aggregates back below.
+            // Move the aggregates out instead of copying them. They are put back below.
             1 => std::mem::swap(&mut sum, &mut self.panes[first].aggregates),
             _ if count <= direct_max(&self.panes[first]) => {
                 for row in self.panes.range(range) {
@@ -346,7 +347,7 @@ impl GroupWindows for PanesOfGroup {
         pane: Window,
         late_at: i64,
     ) -> Result<Option<Window>, CodecError> {
-        // An upgrade can bring new rules for a time zone. Records may then lie between two windows.
+        // The pane may be in no window if an upgrade has changed the rules of a time zone.
         let last = rules.pane_at(pane.start()).map(|pane| pane.last);
         let last = last.unwrap_or(pane);
         Ok(last.is_closed_at(late_at).then_some(last))
@@ -450,7 +451,7 @@ impl GroupWindows for PanesOfGroup {
             let spans = self.panes.iter().rev().map(|row| row.span);
             panes.extend(spans.take_while(|span| span.start() >= next.start()));
         }
-        // The last pane is gone when windows without records are reported.
+        // Add the last pane from `known`, since it is dropped before the empty windows are emitted.
         let until = self.known.iter().map(|known| known.until).max();
         if let (Some(until), Some(forget_after_ms)) = (until, rules.forget_after_ms) {
             let last = rules.pane_at(until - forget_after_ms - 1);
@@ -459,7 +460,7 @@ impl GroupWindows for PanesOfGroup {
     }
 
     fn bytes(&self) -> usize {
-        // The memory of a window in a B-tree that is two thirds full.
+        // The size of one window's entry, assuming that the B-tree is two thirds full.
         const WINDOW_BYTES: usize = size_of::<(Window, Reported)>() * 3 / 2;
         let windows = self.reported.len() + self.changed.len();
         let totals = self.totals.as_ref().map_or(0, |totals| totals.bytes());
@@ -476,7 +477,7 @@ impl GroupWindows for PanesOfGroup {
     /// | the last readings of counters, if there are any
     /// ```
     fn save(&self, writer: &mut StateWriter<'_>) {
-        // A group of tumbling windows mostly has one pane, which is its next window.
+        // Abridge the usual case for tumbling windows: one pane, which is also the next window.
         let only = self.panes.front().filter(|row| {
             self.panes.len() == 1
                 && self.next == Some(row.span)
@@ -558,8 +559,8 @@ fn is_final(window: Window, next: Option<Window>, late_at: i64) -> bool {
     window.is_closed_at(late_at) && next.is_none_or(|next| window < next)
 }
 
-/// The pane in which a row's records are now. It may end at another time than when the row was
-/// written: an upgrade can bring new rules for a time zone.
+/// The current pane of a row's `span`. Its end may differ from when the row was written, because an
+/// upgrade can change the rules of a time zone.
 fn pane_of(rules: &PaneRules, span: Window) -> Result<Pane, CodecError> {
     let pane = rules.pane_at(span.start());
     pane.ok_or_else(|| CodecError::Invalid {

@@ -1,5 +1,6 @@
-//! Windows with a floor. Open ones are kept as without lateness, and closed ones in
-//! [`ClosedPanes`]. So records that are on time cost the same, and one more copy of each pane.
+//! Windows that late records revise, down to the floor. Open windows are stored as in a job without
+//! lateness, and closed ones in [`ClosedPanes`]. So the only extra cost for on-time records is one
+//! copy of each pane.
 //!
 //! A report first stores the late rows, then revises their windows, and then emits the windows that
 //! have ended.
@@ -31,17 +32,17 @@ type Open = Windows<PanesOfGroup, ClosedPanes>;
 #[derive(Debug)]
 pub(in crate::operators::window) struct RevisingWindows {
     open: Open,
-    /// The watermark of the report that is being made, and that of the last complete one.
+    /// The watermarks of the current report and of the last complete one.
     watermark: i64,
     closed_to: i64,
-    /// The longest step of a counter, if there is any.
+    /// The longest time between two counter readings that still counts. `None` without counters.
     horizon_ms: Option<i64>,
     /// The rows since the last report whose first window is closed.
     late: Vec<LateRow>,
     is_late_sorted: bool,
-    /// The next window to revise of each run, with the group's key and name.
+    /// The next window to revise in each run of windows, with the group's key and name.
     revisions: BTreeMap<(Window, String, Box<[u8]>), Revision>,
-    /// Memory for the accumulators that are reported.
+    /// A reusable buffer for the accumulators that are reported.
     accumulators: Vec<Accumulator>,
 }
 
@@ -49,12 +50,12 @@ pub(in crate::operators::window) struct RevisingWindows {
 struct LateRow {
     pane: Pane,
     group: Box<[u8]>,
-    /// `None` if the pane is still open for later windows, and has got the row there.
+    /// `None` if the pane is still open for later windows, and the row was already added to it.
     aggregates: Option<Aggregates>,
     floor: i64,
 }
 
-/// The extent of a run of windows that need a result.
+/// The bounds of a run of consecutive windows that must be emitted again.
 #[derive(Clone, Copy, Debug)]
 struct Revision {
     /// Windows that end by this time have changed.
@@ -63,7 +64,7 @@ struct Revision {
     known_until: i64,
 }
 
-/// The accumulators of a pane, for the search of counters.
+/// Wraps a pane's aggregates as a slice of accumulators, for searching counter readings.
 struct Piece(Aggregates);
 
 impl AsRef<[Accumulator]> for Piece {
@@ -73,8 +74,8 @@ impl AsRef<[Accumulator]> for Piece {
 }
 
 impl RevisingWindows {
-    /// Without `counts_results`, each closed window is taken to have shown a result. That saves an
-    /// entry for each group and window, if revisions need neither a number nor a retraction.
+    /// Without `counts_results`, each closed window is assumed to have a visible result. That saves
+    /// an entry for each group and window, if revisions need neither a number nor a retraction.
     pub fn new(
         mut rules: PaneRules,
         layout: RowLayout,
@@ -108,7 +109,7 @@ impl RevisingWindows {
         &self.open.shared.assigner
     }
 
-    /// Stores a late row, and lists the windows that it changes.
+    /// Stores a late row, and schedules the windows that it changes for revision.
     fn store(&mut self, row: LateRow, reporter: &dyn Reporter) {
         let LateRow {
             pane,
@@ -143,7 +144,7 @@ impl RevisingWindows {
         }
         for pane in changed {
             let (mut key, changed_to) = (String::new(), pane.last.end());
-            // A reading holds in the empty windows after its pane.
+            // When filling gaps, the pane's readings carry over into the empty windows after it.
             if let Some(ms) = self
                 .rules()
                 .forget_after_ms
@@ -174,7 +175,7 @@ impl RevisingWindows {
         }
     }
 
-    /// The later panes whose counters have their predecessors in this row.
+    /// The later panes whose counters have their preceding readings in this row.
     fn successors(&mut self, group: &[u8], pane: &Pane, row: &Aggregates) -> Vec<Pane> {
         let Some(horizon_ms) = self.horizon_ms else {
             return Vec::new();
@@ -182,7 +183,8 @@ impl RevisingWindows {
         let to = self
             .closed_to
             .min(pane.span.end().saturating_add(horizon_ms));
-        // Only the first row after a gap tells anew since when the group is known.
+        // Only the first row after a gap can affect series that start later, so check whether the
+        // preceding pane has records.
         let start = pane.span.start();
         let place = |row: &LateRow| (row.pane.span.end(), &*row.group).cmp(&(start, group));
         let follows_pane = self.late.binary_search_by(place).is_ok()
@@ -193,7 +195,7 @@ impl RevisingWindows {
         counter::successors_of(row.own(), later, !follows_pane)
     }
 
-    /// Emits a closed window anew. Returns the number of panes that were read.
+    /// Emits a closed window again. Returns the number of panes that were read.
     fn revise(
         &mut self,
         window: Window,
@@ -244,10 +246,10 @@ impl RevisingWindows {
         count
     }
 
-    /// Returns false if the reporter was full before the end.
+    /// Stores the late rows and emits the revised windows. Returns false if the reporter fills up.
     fn report_revisions(&mut self, reporter: &mut dyn Reporter) -> bool {
         if !std::mem::replace(&mut self.is_late_sorted, true) {
-            // Rows are taken from the end, so a counter finds its successors at once.
+            // Rows are popped latest first, so a counter's successors are stored before it.
             self.late.reverse();
             self.late.sort_by(|one, other| {
                 (one.pane.span, &one.group).cmp(&(other.pane.span, &other.group))
@@ -262,7 +264,7 @@ impl RevisingWindows {
                 let unchanged = (window.end() > run.changed_to)
                     .then(|| self.open.archive.get(window.end(), &group));
                 match unchanged.filter(|entry| entry.reported.is_some()) {
-                    // The zeros after a later pane reach further.
+                    // End the run at a later pane with records, whose own zeros reach further.
                     Some(entry) if entry.aggregates.is_some() => run.known_until = i64::MIN,
                     Some(_) if !self.rules().fills_gaps => {}
                     _ => work += self.revise(window, &key, &group, reporter) / 8,
@@ -343,7 +345,7 @@ impl<'a> Panes<'a> {
         (total, count)
     }
 
-    /// Gives the aggregates of a window the last readings before it.
+    /// Links the counters in a window's `total` to their last readings before the window.
     fn link(&self, window: Window, total: &mut [Accumulator], horizon_ms: i64) {
         let windows = &self.shared.assigner.windows;
         let before = |span: &Window| Some(windows.pane_at(span.start() - 1)?.span);
@@ -355,8 +357,8 @@ impl<'a> Panes<'a> {
 }
 
 impl PanesOfGroup {
-    /// Gives the open windows what they need of a row in a closed pane: the last readings of its
-    /// counters, and with `empty: zero` the time for which the group is known.
+    /// Updates the open windows for a row in a closed pane: keeps the last readings of its counters
+    /// and, with `empty: zero`, extends the period in which empty windows are emitted.
     fn note_closed_row(
         &mut self,
         rules: &PaneRules,

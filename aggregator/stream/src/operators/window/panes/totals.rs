@@ -1,4 +1,4 @@
-//! The sums of a group's panes, for windows that follow one another.
+//! Incremental sums of a group's panes, for consecutive overlapping windows.
 //!
 //! A window of an hour that is reported every second has 3,600 panes. To add them up each time
 //! would cost more than everything else. So the sums are kept in two parts, around a `middle`:
@@ -10,10 +10,10 @@
 //! newer                      sum of g..i     grows with the window's end
 //! ```
 //!
-//! A window is the first of the older sums plus the newer one. Once the window begins behind the
-//! middle, the older sums are made anew. So a pane is added up about three times, however many
-//! windows it is in. (The field calls this algorithm two stacks. It needs no subtraction, which
-//! `min` and `max` do not have.)
+//! A window's total is the first of the older sums plus the newer one. Once the window begins after
+//! the middle, the older sums are rebuilt. So a pane is added about three times, however many
+//! windows it is in. (This is the two-stacks algorithm. It needs no subtraction, which `min` and
+//! `max` do not support.)
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,8 @@ use streamgauge_common::testing;
 
 use super::PaneRow;
 
-/// Up to this many panes like this one are added up each time. Plain numbers add up fastest.
+/// The maximum number of panes like `pane` that are summed directly, without `Totals`. It is higher
+/// for plain numbers, which add up fastest.
 #[inline]
 pub(super) fn direct_max(pane: &PaneRow) -> usize {
     match pane.aggregates.heap_bytes() {
@@ -41,16 +42,15 @@ pub(super) struct Totals {
     older_heap_bytes: usize,
     newer: Aggregates,
     middle: i64,
-    /// The end of the last window.
+    /// The end of the window that was summed last.
     end: i64,
 }
 
 impl Totals {
-    /// Adds up the panes of a window.
+    /// Builds the `older` sums from the panes of `window`, with `middle` at its end.
     pub fn new(layout: &RowLayout, panes: &VecDeque<PaneRow>, window: Window) -> Totals {
         let range = panes_within(panes, window);
-        // Sums that grow with their panes, such as sets of values, would take too much memory. Of
-        // these, fewer are kept.
+        // Keep fewer sums if they grow with their panes, as sets of values do, to save memory.
         let spacing = match layout.grows() {
             true => range.len().isqrt().max(1),
             false => 1,
@@ -79,23 +79,23 @@ impl Totals {
         }
     }
 
-    /// Approximate memory. Takes the same short time however much there is.
+    /// The approximate size in memory. Runs in constant time.
     pub fn bytes(&self) -> usize {
         let older = self.older.len() * size_of::<(i64, Aggregates)>() + self.older_heap_bytes;
         size_of::<Totals>() + self.newer.heap_bytes() + older
     }
 
-    /// True if the sums can go on to this window.
+    /// True if the sums can be advanced to this window without being rebuilt.
     pub fn can_reach(&self, window: Window) -> bool {
         window.start() < self.middle && window.end() >= self.end
     }
 
-    /// True if the sums hold this pane, so that a change of it makes them worthless.
+    /// True if the sums include this pane, so that changing it invalidates them.
     pub fn have(&self, pane: Window) -> bool {
         pane.end() <= self.end
     }
 
-    /// Adds up the panes of a window. It must not begin before the last one.
+    /// Adds a window's panes to `into`. The window must not begin before the previous one.
     pub fn total(
         &mut self,
         layout: &RowLayout,
@@ -139,8 +139,8 @@ pub(super) fn panes_within(panes: &VecDeque<PaneRow>, window: Window) -> std::op
     start..end.max(start)
 }
 
-/// Like `partition_point`, by an exponential search. In a backlog, a group has many panes after
-/// those of its next window, and a binary search would wait for their memory.
+/// Like `partition_point`, but by exponential search. In a backlog, a group has many panes after
+/// its next window, and a binary search would cause cache misses on them.
 #[inline]
 pub(super) fn count_leading(panes: &VecDeque<PaneRow>, holds: impl Fn(&PaneRow) -> bool) -> usize {
     let holds_for = |count: usize| panes.get(count - 1).is_some_and(&holds);

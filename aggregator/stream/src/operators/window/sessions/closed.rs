@@ -1,8 +1,8 @@
 //! The closed sessions of a job with a floor, as values of [`Blocks`].
 //!
-//! Time is cut into slices of two gaps. A session lies in the slice in which its span ends, so a
-//! row finds most sessions that it touches in its own slice or the next. In each earlier slice of a
-//! longer session, a pointer leads to it.
+//! Time is divided into slices of twice the session gap. A session is stored in the slice in which
+//! its span ends, so most sessions that a row touches are in the row's slice or the next. A longer
+//! session also has a pointer in its earlier slices.
 //!
 //! ```text
 //! session   span | window | results unsigned | is shown u8 | is long u8
@@ -88,7 +88,7 @@ impl ClosedSessions {
     }
 
     fn append_to(&mut self, slice: i64, group: &[u8], write: impl FnOnce(&mut StateWriter<'_>)) {
-        // A row that is less than a gap below the floor is not late, and needs these sessions.
+        // Keep the slice for one more gap: a row less than a gap below the floor is still accepted.
         let expiry = || (2 * slice + 3).saturating_mul(self.gap_ms);
         self.blocks.append((slice, expiry), group, |value| {
             write(&mut StateWriter::save(&self.layout, value));
@@ -100,7 +100,7 @@ impl Archive for ClosedSessions {
     const KEEPS: bool = true;
 
     fn append_session(&mut self, group: &[u8], session: &ClosedSession<'_>) {
-        // A part without aggregates only continues a long session, and is archived already.
+        // Skip parts without aggregates: they are already archived, and only link a long session.
         let parts = || {
             let all = session.group.parts.range(session.parts.clone());
             all.filter_map(|part| Some((part.bounds.span, part.aggregates.as_ref()?)))
@@ -156,13 +156,13 @@ impl Reopened {
         })
     }
 
-    /// Makes this a reported session of its group again.
+    /// Puts the session back into its group's open state, marked as already reported.
     pub fn put_into(self, group: &mut SessionsOfGroup) {
         group.reported.insert(self.window, self.reported);
         for part in self.parts {
             let start = part.bounds.span.start();
             let at = (group.parts).partition_point(|it| it.bounds.span.start() < start);
-            // The part of a long session may have left its bounds there.
+            // Replace the bounds-only placeholder that a part of a long session may have left.
             if (group.parts.get(at)).is_some_and(|it| it.bounds.span.start() == start)
                 && let Some(bounds) = group.parts.remove(at)
             {

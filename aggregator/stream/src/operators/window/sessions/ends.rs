@@ -1,5 +1,5 @@
-//! Finds the rows that belong to a session which is closed and gone. They count in a session of
-//! their own, as in Flink, so both sessions are marked.
+//! Detects rows that belong to a session which is already closed and dropped. As in Flink, they
+//! form a separate session, so both sessions are marked as inaccurate.
 
 use streamgauge_aggregates::partial::RowBytes;
 
@@ -12,8 +12,8 @@ use crate::operators::window::group::Archive;
 pub(crate) struct SessionEnds {
     /// The end of each group's last closed session.
     ends: RecentTimes,
-    /// The times of the rows since the last report that may have met a closed session, and
-    /// whether that is known.
+    /// The times of the rows since the last report that may belong to a closed session, each with
+    /// true if that is certain.
     missed: Vec<(i64, bool)>,
     watermark: i64,
 }
@@ -39,7 +39,7 @@ impl Archive for SessionEnds {
 
     fn report_missed(&mut self, reporter: &mut dyn Reporter) {
         for (time, is_known) in self.missed.drain(..) {
-            // A session that ends at this time has the millisecond before it as its timestamp.
+            // Also mark `time - 1`, which is the timestamp of a session that ends at `time`.
             mark(time - 1..time + 1, is_known, reporter);
         }
     }

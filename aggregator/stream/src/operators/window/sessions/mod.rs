@@ -1,10 +1,9 @@
-//! Sessions: the windows of a group that end once it had no record for a while.
+//! Session windows, which end when their group has had no record for a gap.
 //!
-//! A group's records are kept in *parts*. Parts that touch are one session. Normally a session is
-//! one part. But if sessions have a maximum, no part reaches beyond a time at which a long session
-//! would be cut. Once a session is longer than the maximum, each of its parts is a window of its
-//! own. This follows from the times of the records alone, so it does not matter in which order they
-//! arrive.
+//! A group's records are kept in *parts*. Parts that touch form one session, and normally a session
+//! is one part. If sessions have a maximum length, no part crosses a time at which a long session
+//! would be cut. Once a session exceeds the maximum, each of its parts is a separate window. This
+//! depends only on the records' times, not on their arrival order.
 //!
 //! With a floor, `closed.rs` keeps the closed sessions, and `revising.rs` reopens them for late
 //! rows. Without one, `ends.rs` finds the rows that a closed session has missed.
@@ -31,31 +30,30 @@ pub(crate) use revising::RevisingSessions;
 
 #[derive(Debug)]
 pub(crate) struct SessionsOfGroup {
-    /// In the order of time.
+    /// The parts of the group's sessions, in time order.
     parts: Chunked<Part>,
-    /// Results of windows that may still get records, or grow.
+    /// What has been emitted for each window that may still receive records or grow.
     reported: BTreeMap<Window, Reported>,
     next: Option<Window>,
     last_readings: LastReadings,
-    /// The memory of the parts.
+    /// The size of `parts` in memory.
     bytes: usize,
 }
 
 #[derive(Debug)]
 struct Part {
     bounds: Bounds,
-    /// `None` once the part's window is closed. The bounds then still show that a session goes on.
+    /// `None` once the part's window is closed. The bounds remain to show that a session continues.
     aggregates: Option<Aggregates>,
-    /// True if it got records since its last report.
+    /// True if the part has received records since it was last reported.
     has_changed: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Bounds {
-    /// From the first record to the end of the pause after the last one.
+    /// From the first record to the end of the session gap after the last one.
     span: Window,
-    /// True if the session is known to be longer than the maximum, from parts that are no longer
-    /// there.
+    /// True if parts that were already dropped showed that the session exceeds the maximum length.
     is_long: bool,
 }
 
@@ -89,7 +87,8 @@ fn is_long(sessions: &SessionWindows, parts: &[Bounds]) -> bool {
         || (sessions.max_ms()).is_some_and(|max| length > max.unsigned_abs())
 }
 
-/// The windows that the parts of a session amount to, each with its parts.
+/// Splits a session into windows, each with its range of parts: one window, or one for each part if
+/// the session is long.
 fn windows(sessions: &SessionWindows, parts: &[Bounds]) -> Vec<(Window, Range<usize>)> {
     let (Some(first), Some(last)) = (parts.first(), parts.last()) else {
         return Vec::new();
@@ -109,7 +108,7 @@ fn windows(sessions: &SessionWindows, parts: &[Bounds]) -> Vec<(Window, Range<us
 }
 
 impl SessionsOfGroup {
-    /// The parts that touch one another, around a range of them.
+    /// Extends `range`, which covers `span`, over all parts that touch it directly or indirectly.
     fn around(&self, range: Range<usize>, span: Window) -> Range<usize> {
         let mut start = range.start;
         let mut from = span.start();
@@ -130,7 +129,7 @@ impl SessionsOfGroup {
         start..end
     }
 
-    /// The session that a part belongs to.
+    /// The range of parts in the session that contains the part at index `at`.
     fn session_of(&self, at: usize) -> Range<usize> {
         match self.parts.get(at) {
             Some(part) => self.around(at..at + 1, part.bounds.span),
@@ -153,7 +152,7 @@ impl SessionsOfGroup {
         windows.map(move |(window, parts)| (window, first + parts.start..first + parts.end))
     }
 
-    /// The parts with which a new one becomes one part, and the bounds of that.
+    /// The range of parts that a new part with `span` merges with, and the merged part's bounds.
     fn place(&self, sessions: &SessionWindows, span: Window) -> (Range<usize>, Bounds) {
         let cell = sessions.cell(span.start());
         let start = self.parts.partition_point(|part| {
@@ -180,7 +179,7 @@ impl SessionsOfGroup {
         (start..end, bounds)
     }
 
-    /// The first window with news, from the session of this part on.
+    /// The first unreported or changed window, searching from the session of the part at `at`.
     fn find_next(&self, sessions: &SessionWindows, mut at: usize) -> Option<Window> {
         while at < self.parts.len() {
             let session = self.session_of(at);
@@ -218,7 +217,7 @@ impl SessionsOfGroup {
         let span = part.bounds.span;
         let was_cut = part.bounds.is_long || window.end() < span.end();
         if was_cut && sessions.max_ms().is_some() && !span.is_closed_at(late_at) {
-            // The session may go on behind the time at which it was cut.
+            // Keep the bounds, since the session may continue after the time at which it was cut.
             part.bounds.is_long = true;
             part.aggregates = None;
             part.has_changed = false;
@@ -241,7 +240,7 @@ impl SessionsOfGroup {
         before: Reported,
         reporter: &mut GroupReporter<'_>,
     ) -> Reported {
-        // A single part gets its aggregates back below.
+        // Move a single part's aggregates out instead of copying them. They are put back below.
         let only = (range.len() == 1).then_some(range.start);
         let sum = match only {
             Some(at) => (self.parts.get_mut(at)).and_then(|part| part.aggregates.take()),
@@ -269,7 +268,7 @@ impl SessionsOfGroup {
         reported
     }
 
-    /// Notes that a row changes the steps of counters in reported parts, from this one on.
+    /// Marks the reported parts, from index `first` on, whose counter increases this row changes.
     fn note_successors(&mut self, first: usize, row: &Aggregates) {
         let Some((last, _)) = self.reported.last_key_value() else {
             return;
@@ -345,7 +344,7 @@ impl GroupWindows for SessionsOfGroup {
         if !row.own().is_empty() {
             self.note_successors(at, &row);
         }
-        // The row is mostly smaller than what it is added to.
+        // Merge the row into the existing parts, not the reverse, since it is usually smaller.
         let mut sum: Option<Aggregates> = None;
         for part in range.filter_map(|_| self.parts.remove(at)) {
             self.bytes = self.bytes.saturating_sub(part.bytes());
@@ -369,7 +368,7 @@ impl GroupWindows for SessionsOfGroup {
         };
         self.bytes += added.bytes();
         self.parts.insert(at, added);
-        // The session has news now. An earlier one may have had some before.
+        // This session has changed, so it is due next unless an earlier session already is.
         let session = self.session_of(at);
         let first = self.parts.get(session.start);
         let start = first.map_or(pane.start(), |part| part.bounds.span.start());
@@ -414,7 +413,7 @@ impl GroupWindows for SessionsOfGroup {
                 part.has_changed = false;
             }
             let mut before = Reported::default();
-            // Earlier results of the same session had other bounds if it has grown since.
+            // If the session has grown, replace its earlier results, which had other bounds.
             for window in self.overlapping(next) {
                 let reported = self.reported.remove(&window).unwrap_or_default();
                 before.results = before.results.max(reported.results);
@@ -471,7 +470,7 @@ impl GroupWindows for SessionsOfGroup {
                     self.forget_part(sessions, at, window, late_at);
                 }
             }
-            // The next session ends later.
+            // Stop unless the whole session was dropped, since the next session ends later.
             if length == 0 || self.parts.len() + length > count {
                 return;
             }

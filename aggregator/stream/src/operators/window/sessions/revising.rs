@@ -1,6 +1,6 @@
-//! Sessions with a floor. Open ones are kept as without lateness, and closed ones in
-//! [`ClosedSessions`]. A late row moves the sessions that it touches back among the open ones. The
-//! next report revises them, and closes them again.
+//! Sessions that late records revise, down to the floor. Open sessions are stored as in a job
+//! without lateness, and closed ones in [`ClosedSessions`]. A late row reopens the sessions that it
+//! touches. The next report revises them and closes them again.
 
 use streamgauge_aggregates::accumulator::row::RowLayout;
 use streamgauge_aggregates::incomplete::Loss;
@@ -21,7 +21,7 @@ use crate::state::store::{AnyStore, Backing, Cache, Cached, put_items};
 #[derive(Debug)]
 pub(crate) struct RevisingSessions {
     open: Windows<SessionsOfGroup, ClosedSessions>,
-    /// The watermark of the report that is being made, and that of the last complete one.
+    /// The watermarks of the current report and of the last complete one.
     watermark: i64,
     closed_to: i64,
     /// The timestamps of the final sessions that were reopened since the last report. An operator
@@ -61,8 +61,8 @@ impl Operator for RevisingSessions {
         let mut sessions = closed.take(row.group, row.pane);
         let timestamps = sessions.iter().map(|it| it.window.max_timestamp());
         (self.reopened_final).extend(timestamps.filter(|it| *it <= floor));
-        // With `key: group`, the latest result keeps the revisions of earlier ones from replacing
-        // it.
+        // With `key: group`, also reopen the latest session, so that revisions of earlier ones do
+        // not replace its result.
         let latest = closed.blocks.latest_result(row.group);
         if let Some(latest) = latest.and_then(|time| Window::new(time, time + 1)) {
             sessions.extend(closed.take(row.group, latest));

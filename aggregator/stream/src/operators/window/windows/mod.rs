@@ -1,7 +1,7 @@
 //! The windows of all groups, and which of them are due.
 //!
-//! A group knows its own windows ([`GroupWindows`]) and says which one it must report next. `due`
-//! lists the groups by that window. So a report costs as much as there is to report.
+//! Each group tracks its own windows ([`GroupWindows`]), including the one that it must report
+//! next. `due` indexes the groups by that window, so a report's cost is proportional to its output.
 
 mod spill;
 
@@ -30,10 +30,10 @@ use crate::state::size::{Extent, StateSize};
 use crate::state::unsaved::{Next, Unsaved};
 use spill::Spilled;
 
-/// The memory for the keys of a window's groups, beside a quarter of the size of the state.
+/// The memory limit for sorting a window's group keys is this plus a quarter of the state size.
 const KEYS_BYTES_MIN: usize = 16 << 20;
 
-/// An item of a snapshot that is larger than this does not keep its memory.
+/// The capacity to which the buffer for snapshot items is shrunk after each item.
 const ITEM_BYTES_KEPT: usize = 1 << 20;
 
 /// A window that is being reported, its groups, and how many of them are done.
@@ -44,36 +44,36 @@ pub(crate) struct Windows<G: GroupWindows, A: Archive = ()> {
     pub archive: A,
     pub shared: Shared<G::Assigner>,
     groups: Groups<G>,
-    /// Groups by the window that they must report next. An entry is out of date if the group itself
-    /// says otherwise.
+    /// Groups by the window that they must report next. An entry is stale if the group's next
+    /// window has changed since.
     due: BTreeMap<Window, Vec<GroupId>>,
     /// Groups that have nothing to report, by the time when they can be dropped.
     idle: BTreeMap<i64, Vec<GroupId>>,
-    /// Set while [`Operator::report`] is to go on.
+    /// The window at which a paused [`Operator::report`] resumes.
     reporting: Option<Reporting>,
-    /// Set while the rules change: the new ones, all groups, and how many of them are done.
+    /// Set during a change of alert rules: the new rules, all groups, and how many are done.
     changing: Option<(G::Assigner, KeyedGroups, usize)>,
     /// The groups of `reporting` that are to be removed once the window is done.
     ended: Vec<GroupId>,
     /// Open windows up to this one have been reported in the current report.
     open_reported: Option<Window>,
-    /// False while the groups hold nothing but their panes.
+    /// False until the first window is reported. Until then, groups hold only their panes.
     has_reported: bool,
     spilled: Option<Box<Spilled>>,
     unsaved: Unsaved,
     shortcut: Shortcut,
-    /// Memory for an item of a snapshot.
+    /// A reusable buffer for a snapshot item.
     item: Vec<u8>,
-    /// Memory for the accumulators that are reported.
+    /// A reusable buffer for the accumulators that are reported.
     accumulators: Vec<Accumulator>,
 }
 
-/// What there is to do with a group next.
+/// The next action for a group.
 enum Task {
     Report(Window),
-    /// To look at it again at this time: it may be over then.
+    /// Check the group again at this time, when it may have expired.
     Wait(i64),
-    /// To drop it, since no record can change its results any more.
+    /// Drop the group, since no record can change its results any more.
     Drop,
 }
 
@@ -110,7 +110,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         }
     }
 
-    /// A group, if it has open state, beside what is needed to read it.
+    /// Returns the named group, if it has open state, with the shared state and the archive.
     pub fn look_at(&mut self, name: &[u8]) -> (Option<&G>, &Shared<G::Assigner>, &A) {
         let loaded = self
             .groups
@@ -123,14 +123,14 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         )
     }
 
-    /// Moves the closed panes of a group into the archive. An idle group keeps them for longer.
+    /// Archives a group's closed panes, which it would otherwise keep for longer while idle.
     pub fn archive_group(&mut self, name: &[u8], late_at: i64) {
         if self.groups.find(name).is_some() {
             self.change_group(name, late_at, |_, _| {});
         }
     }
 
-    /// Changes a group, which may be new, other than by a row.
+    /// Applies `change` to the named group, which is created if necessary, and reschedules it.
     pub fn change_group(
         &mut self,
         name: &[u8],
@@ -162,7 +162,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         }
     }
 
-    /// Fetches groups, and returns the hashes of their names.
+    /// Prefetches the named groups into the CPU cache, and returns the hashes of their names.
     fn fetch_named<'n>(&self, names: impl Iterator<Item = &'n [u8]>) -> Fetched<Hash> {
         let hashes: Fetched<_> = names.map(|name| self.groups.hash(name)).collect();
         self.unsaved
@@ -214,7 +214,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             return Ok(Added::Counted);
         };
         let assigner = &self.shared.assigner;
-        // The row must not meet what was closed before it came.
+        // Drop closed state first, so that the row is not merged into it.
         group.forget(assigner, late_at, name, &mut self.archive);
         if let Some(window) = group.late_window(assigner, row.pane, late_at)? {
             self.groups.store(id, &self.shared);
@@ -248,7 +248,8 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         })
     }
 
-    /// Call this before a group changes, and before it is loaded.
+    /// Marks a group as changed, and saves it first if a snapshot in progress still needs it. Call
+    /// this before loading the group to change it.
     #[inline(always)]
     fn note_change(&mut self, id: GroupId) {
         if self.unsaved.note_change(id) {
@@ -258,8 +259,8 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         }
     }
 
-    /// Makes an item of a snapshot: the group's name as bytes, then what the group saves. For a
-    /// group that is gone, nothing follows the name.
+    /// Encodes a group as a snapshot item in `self.item`: its name as bytes, then its saved state.
+    /// In the item of a removed group, nothing follows the name.
     fn encode_group(&mut self, id: GroupId) {
         if let Some((name, group)) = self.groups.load(id, &self.shared) {
             put_bytes(&mut self.item, name);
@@ -278,8 +279,8 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             .remove(&[id], |id, name| self.unsaved.note_removal(id, name));
     }
 
-    /// Groups are reported in the order of their keys. In the order of their numbers they lie side
-    /// by side in memory.
+    /// Removes the groups in `ended`. They were reported in key order, but are removed in id order,
+    /// in which they are adjacent in memory.
     fn remove_ended(&mut self) {
         let mut ended = std::mem::take(&mut self.ended);
         ended.sort_unstable();
@@ -287,7 +288,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             .remove(&ended, |id, name| self.unsaved.note_removal(id, name));
     }
 
-    /// Like [`Operator::report`], but idle groups stay.
+    /// Like [`Operator::report`], but does not drop idle groups.
     fn report_due(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
         let mut reports = 0;
         while self.reporting.is_some() || self.begin_next(due, reporter) {
@@ -322,7 +323,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         true
     }
 
-    /// Takes the next window that is due, with its groups in the order of their keys.
+    /// Sets `reporting` to the next due window and its groups in key order. False if none is due.
     fn begin_next(&mut self, due: Due, reporter: &dyn Reporter) -> bool {
         loop {
             let first = self.due.first_key_value().map(|(window, _)| *window);
@@ -372,7 +373,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             self.groups.fetch(ids.iter().copied());
             ids.iter().copied().filter(|id| is_wanted(*id))
         });
-        // A group is listed twice if an earlier window became due meanwhile.
+        // `KeyedGroups` removes duplicates, which arise if an earlier window became due meanwhile.
         KeyedGroups::new(
             fetched,
             ids.len(),
@@ -382,7 +383,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         )
     }
 
-    /// The key of a group of [`KeyedGroups`], which may not have kept it.
+    /// A group's key: `kept` if [`KeyedGroups`] has stored it, otherwise generated again.
     #[inline]
     fn key_of<'k>(
         &self,
@@ -397,7 +398,8 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         })
     }
 
-    /// Reports a closed window by the [`Shortcut`], and so ends the group, if that is possible.
+    /// Reports a closed window through the [`Shortcut`], and queues the group for removal. `None`
+    /// if the shortcut does not apply.
     #[inline]
     fn report_packed(
         &mut self,
@@ -463,7 +465,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             }
             Task::Wait(time) => {
                 let idle = self.idle.entry(time).or_default();
-                // A window that is reported often would list the group each time.
+                // Avoid listing the group again each time that its window is reported.
                 if idle.last() != Some(&id) {
                     list(idle, id, self.groups.len());
                 }
@@ -472,7 +474,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         }
     }
 
-    /// Lists a group whose windows may all be other ones than before.
+    /// Schedules a group from scratch, after a change that may have replaced all its windows.
     fn schedule_anew(&mut self, id: GroupId) {
         let group = self.groups.load(id, &self.shared);
         let task = group.map(|(_, group)| Task::of(group, &self.shared.assigner, i64::MIN));
@@ -493,7 +495,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
                 }
                 let group = self.groups.load(id, &self.shared);
                 let task = group.map(|(_, group)| Task::of(group, &self.shared.assigner, late_at));
-                // A group with a window to report is listed by that already.
+                // A group with a window to report is already listed in `due`.
                 if let Some(task @ (Task::Wait(_) | Task::Drop)) = task {
                     self.schedule(id, task);
                 }
@@ -646,7 +648,7 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
     }
 
     fn forecast_at(&self, group: &[u8], alert: &str, starts_ms: &[i64]) -> Option<Vec<Forecast>> {
-        // While the rules change, some groups have the old ones.
+        // Return `None` during a change of rules, when some groups still have the old ones.
         let id = self.groups.find(group).filter(|_| self.changing.is_none());
         let group = self.groups.loose(id?)?;
         group.forecast_at(&self.shared.assigner, alert, starts_ms)
@@ -691,7 +693,7 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
             return false;
         }
         self.shared.assigner = later;
-        // Outdated entries would show a window as due that no group waits for.
+        // Rebuild `due`, since stale entries would show windows as due that no group waits for.
         self.due.clear();
         for (_, id) in groups.iter_from(0) {
             self.schedule_anew(id);
@@ -756,7 +758,8 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
     }
 }
 
-/// Adds a group to a list that may have it already. The list stays in proportion to all groups.
+/// Appends a group to a list that may already contain it. Removes duplicates when the list reaches
+/// twice the number of groups.
 fn list(ids: &mut Vec<GroupId>, id: GroupId, groups: usize) {
     if ids.len() >= 64 && ids.len() >= 2 * groups {
         ids.sort_unstable();

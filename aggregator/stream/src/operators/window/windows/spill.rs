@@ -1,8 +1,8 @@
-//! Spills the panes of a query that ends, whose watermark closes no window before then.
+//! Spills the panes of a bounded query, whose watermark closes no window before the end of input.
 //!
-//! They go to an external sort, and return in the order of time behind a watermark of their own.
-//! So the query needs no more memory than its job would. A pane that is a whole window needs less:
-//! its groups return in the order of their results, and are reported a few at a time.
+//! Panes are written to an external sort, and read back in time order with a separate watermark. So
+//! the query needs no more memory than the equivalent job. A pane that is a whole window needs
+//! less: its groups are read back in result order, and are reported a few at a time.
 //!
 //! ```text
 //! item   start signed | end signed | accumulators bytes | group
@@ -23,29 +23,29 @@ use crate::state::groups::Groups;
 use crate::state::pane_spill::PaneSpill;
 use crate::state::sst::external_sort::ExternalSort;
 
-/// So much is read back between two checks of the limits.
+/// The number of bytes that are read back between two checks of the limits.
 const PORTION_BYTES: Knob<usize> = Knob {
     production: 32 << 10,
     test: 100,
 };
-/// The query's other sorts have the lower numbers.
+/// The first sort id for spilled panes. Lower ids belong to the query's other sorts.
 const FIRST_SORT: u64 = 2;
 
 /// The spilled panes of one operator.
 #[derive(Debug)]
 pub(super) struct Spilled {
-    /// `None` is a damaged item.
+    /// The sorted panes. An item is `None` if it is corrupt.
     sort: ExternalSort<Option<SpilledPane>>,
     first_start: i64,
-    /// Set while the panes return.
+    /// The next pane to restore. Set while the panes are being read back.
     next: Option<SpilledPane>,
-    /// The watermark of a report that must come before that pane.
+    /// The watermark of a report that must be made before `next` is restored.
     due_at: Option<i64>,
-    /// The size of the panes that have returned since the last report.
+    /// The size of the panes that were read back since the last report.
     unreported_bytes: usize,
 }
 
-/// The order of the fields is that of the sort.
+/// A pane that was read back. The field order defines the sort order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SpilledPane {
     start: i64,
@@ -111,7 +111,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         Ok(())
     }
 
-    /// Moves all groups to a run.
+    /// Moves the panes of all groups from memory to a new sorted run.
     fn write_run(
         &mut self,
         spilled: &mut Spilled,
@@ -146,8 +146,8 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         spilled.sort.add_run(items)
     }
 
-    /// Once a spilled pane may be due, reads all of them back and reports the windows that they
-    /// complete. Returns false after a portion of that.
+    /// Once a spilled pane may be due, reads all panes back, one portion in each call, and reports
+    /// the windows that they complete. Returns false if panes remain.
     pub(super) fn unspill(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
         let first_due = self.next_due().unwrap_or(i64::MAX);
         let is_due = |it: &Spilled| due.and_open || it.first_start.min(first_due) <= due.over_at;
@@ -212,8 +212,8 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
     }
 }
 
-/// A session that ends where this pane starts must stay open, since the two are one. Sessions in
-/// SQL have no maximum length, so none is cut afterwards.
+/// The watermark to use before restoring `pane`. It keeps a session that ends at the pane's start
+/// open, so that the two merge. SQL sessions have no maximum length, so none is cut afterwards.
 fn watermark_before(pane: &SpilledPane) -> i64 {
     pane.start.saturating_sub(2)
 }
