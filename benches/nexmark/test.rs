@@ -28,6 +28,7 @@ async fn every_query_gives_the_results_of_a_plain_computation() {
     let server = Server::start_with(Peer::Streamgauge, &settings).expect("a broker");
     let stream = || events::generate(PER_SECOND).take(EVENTS);
     events::write(&server, stream()).await;
+    jobs::dry_run_all(&server);
     let numbered = (0..=22).map(|number| format!("q{number}"));
     let queries = test_scale::sample(6, numbered.chain(OTHERS.map(String::from)));
     queries.iter().for_each(|query| jobs::start(&server, query));

@@ -196,6 +196,7 @@ fn a_job_that_cannot_revise_must_ask_to_drop_late_records() {
     let query = "join: [{ topic: u, type: left, on: s.k = u.k, within: same window },\n\
                  { table: w, on: s.k = w.key }]\nwindow: { tumbling: 1m }\nselect: { k: s.k }";
     let refusal = check(query).unwrap_err();
+    assert!(refusal.contains("a table is joined beside"), "{refusal}");
     assert!(refusal.ends_with("set allowed_lateness: 0s"), "{refusal}");
     let stated = with_stated_lateness(&bound(query), &find).unwrap();
     assert_eq!(check_lateness(&with_defaults(stated, &find), &find), Ok(()));

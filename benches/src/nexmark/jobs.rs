@@ -36,6 +36,13 @@ pub fn start(server: &Server, query: &str) {
     command(server.address(), &["apply", "-f", &path.to_string_lossy()]);
 }
 
+/// Panics if the broker would refuse any of the queries.
+pub fn dry_run_all(server: &Server) {
+    let path = file("queries");
+    let arguments = ["apply", "--dry-run", "-f", &path.to_string_lossy()];
+    command(server.address(), &arguments);
+}
+
 /// Waits until a query has reported everything about the events. Returns the number of its records.
 ///
 /// # Panics

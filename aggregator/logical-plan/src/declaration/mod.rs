@@ -437,7 +437,9 @@ impl Declaration {
 
     /// The job's window, if any join uses `same window`.
     pub fn join_window(&self) -> Option<&Window> {
-        let has_any = self.join.iter().any(|it| it.within == Within::SameWindow);
+        let mut scans = self.tree.iter().flat_map(|it| it.root.scans());
+        let has_any = self.join.iter().any(|it| it.within == Within::SameWindow)
+            || scans.any(|it| it.schema.has_join_window);
         self.window.as_ref().filter(|_| has_any)
     }
 

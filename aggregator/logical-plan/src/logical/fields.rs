@@ -72,17 +72,21 @@ impl LogicalPlan {
         let top = Text::at_top();
         // True if only `revises_rows` makes this plan nested. It must then give the same results as
         // the flat plan that the job would otherwise have.
-        let replaces_fields = job.revises_rows() && additions.is_empty() && job.select.is_some();
+        let replaces_flat = job.revises_rows() && additions.is_empty();
+        let replaces_fields = replaces_flat && job.select.is_some();
         let mut windowed = job.join.iter().filter(|it| it.within == Within::SameWindow);
         if let Some(join) = windowed.next()
-            && !(replaces_fields && windowed.count() + 1 == job.join.len())
+            && !(replaces_flat && windowed.count() + 1 == job.join.len())
         {
-            return Err(PlanError::new(
-                &join.on,
-                "'same window' cannot be combined with distinct, top, several topics or a \
-                 changelog in YAML",
-                "write the job in SQL, where a window join can be a subquery",
-            ));
+            let reason = match replaces_flat {
+                true => "a table is joined beside a join by 'same window'",
+                false => {
+                    "'same window' cannot be combined with distinct, top, several topics or a \
+                     changelog in YAML"
+                }
+            };
+            let remedy = "write the job in SQL, where a window join can be a subquery";
+            return Err(PlanError::new(&join.on, reason, remedy));
         }
         let mut relation = joined(job, additions).filtered(job.condition());
         if let Some(distinct) = &additions.distinct {

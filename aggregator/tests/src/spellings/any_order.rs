@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use streamgauge_batch::adhoc::{AdHoc, Settings};
-use streamgauge_catalog::binding::with_defaults;
+use streamgauge_catalog::binding::{check_lateness, with_defaults};
 use streamgauge_catalog::catalogue;
 use streamgauge_catalog::check::{SourceTopic, compile};
 use streamgauge_physical_plan::plan::Plan;
@@ -226,7 +226,7 @@ fn the_default_changes_no_value_of_any_job_on_input_in_order() {
 }
 
 /// Jobs that no ad hoc query expresses, since their keys or their fields decide the results.
-const DECLARED: [&str; 9] = [
+const DECLARED: [&str; 15] = [
     "SELECT k, id, SUM(v) OVER (PARTITION BY k ORDER BY t) AS v FROM a",
     "SELECT CAST(MOD(id, 4) AS STRING), id, LAG(v) OVER (PARTITION BY k ORDER BY t) FROM a",
     "SELECT a.k, a.id, a.v FROM a LEFT JOIN b ON a.k = b.k \
@@ -242,6 +242,18 @@ const DECLARED: [&str; 9] = [
      window: { hopping: 2s, every: 1s }\nkey: [window_end]",
     "group_by: [k]\nwindow: { hopping: 1001s, every: 1s }\naggregate: { v: sum(v) }\n\
      having: v % 50 = 0",
+    "join: [{ topic: b, on: a.k = b.k, within: same window }]\nwindow: { tumbling: 2s }\n\
+     group_by: [a.k]\naggregate: { n: count(*), v: sum(b.v) }",
+    "join: [{ topic: b, on: a.k = b.k, within: same window }]\n\
+     window: { hopping: 3s, every: 1s }\naggregate: { n: count(*), v: sum(b.v) }",
+    "join: [{ topic: b, on: a.k = b.k, within: same window }]\n\
+     window: { cumulative: 4s, every: 2s }\naggregate: { n: count(*), v: sum(b.v) }",
+    "join: [{ topic: b, type: left, on: a.k = b.k, within: same window }]\n\
+     window: { tumbling: 2s }\ngroup_by: [a.k]\naggregate: { n: count(*), v: max(b.v) }",
+    "join: [{ topic: b, type: full, on: a.k = b.k, within: same window }]\n\
+     window: { hopping: 3s, every: 1s }\naggregate: { n: count(*), v: sum(b.v) }",
+    "join: [{ topic: b, type: right, on: a.k = b.k, within: same window }]\n\
+     window: { cumulative: 4s, every: 2s }\nwhere: a.id IS NULL\naggregate: { n: count(*) }",
 ];
 
 fn declared_job(query: &str, lateness: &str) -> Plan {
@@ -256,12 +268,13 @@ fn declared_job(query: &str, lateness: &str) -> Plan {
     };
     let text = format!("topic: t\n{lateness}\n{text}\n");
     let stored = with_defaults(text.as_str().into(), &|_| SourceTopic::Plain);
+    assert_eq!(check_lateness(&stored, &|_| SourceTopic::Plain), Ok(()));
     compile("t", stored).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
 #[test]
 fn a_job_with_fields_or_a_key_has_the_rows_that_it_has_on_input_in_order() {
-    for seed in seeds(8, 180) {
+    for seed in seeds(15, 180) {
         let query = DECLARED[seed as usize % DECLARED.len()];
         let mut records = records(&mut Random(seed), false);
         // Between rows with equal times, a key's latest row would depend on their offsets.
