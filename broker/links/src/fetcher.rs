@@ -385,8 +385,8 @@ impl Fetcher {
                 .record(&self.link, assigned.topic(), view, backlog, batches)
                 .await?;
         }
-        // Recheck that the mirror is active. A forced promotion stops it and then reads its end
-        // offset, and with a slow source the assignment stays in use for seconds after that.
+        // Do not append to a stopped mirror: a forced promotion stops it and then records its end
+        // offset. If the source is slow, this fetcher's partition list can be seconds out of date.
         if !self.link.is_active(assigned.key().topic_id) {
             partition.retry_at = Some(Instant::now() + RETRY_BACKOFF);
             return Ok(());

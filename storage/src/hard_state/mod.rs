@@ -107,8 +107,6 @@ pub struct HardStates {
     directory: PathBuf,
     file: Arc<dyn DiskFile>,
     end: u64,
-    /// The end of the last record that has to be durable.
-    written: u64,
     /// The total size of the records that have not been superseded.
     live_bytes: u64,
     states: HashMap<GroupKey, SavedState>,
@@ -161,7 +159,6 @@ impl HardStates {
             directory: directory.to_owned(),
             file,
             end: 0,
-            written: 0,
             live_bytes: 0,
             states: HashMap::new(),
             durable: Arc::default(),
@@ -286,7 +283,6 @@ impl HardStates {
             .map_err(|error| StorageError::io("write", &self.directory.join(FILE_NAME), error))?;
         self.first_crc = self.first_crc.or(crc_of(record));
         self.end += record.len() as u64;
-        self.written = self.end;
         self.dirty = true;
         Ok(())
     }
@@ -342,7 +338,6 @@ impl HardStates {
         self.file = file;
         self.first_crc = crc_of(&bytes);
         self.end = bytes.len() as u64;
-        self.written = self.end;
         self.live_bytes = live_bytes;
         // Use a new counter, because running tickets of the old file may still raise the old one.
         self.durable = Arc::new(AtomicU64::new(live_bytes));

@@ -377,7 +377,7 @@ pub fn read_range(reader: &mut Reader<'_>) -> Result<OffsetRange, CodecError> {
     let length = reader.unsigned()?;
     let to_offset = from_offset
         .checked_add_unsigned(length)
-        .ok_or_else(|| reader.invalid("a cover past the last offset"))?;
+        .ok_or_else(|| reader.invalid("an offset range past the last offset"))?;
     let watermark = reader.signed()?;
     let [idle, initial] = read_flags(reader)?;
     Ok(OffsetRange {

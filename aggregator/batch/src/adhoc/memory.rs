@@ -35,13 +35,7 @@ impl Memory {
     }
 
     /// Resizes the reservation to the query's memory use. Returns false if the query must end.
-    pub fn offset_ranges(
-        &mut self,
-        scan: &Scan,
-        merger: &Merger,
-        rows: &Rows,
-        buffer_bytes: usize,
-    ) -> bool {
+    pub fn fit(&mut self, scan: &Scan, merger: &Merger, rows: &Rows, buffer_bytes: usize) -> bool {
         // Add half to the state size, which is an estimate and grows in jumps. Count rows twice, as
         // they are copied for sorting or the response. Queries need no snapshot reserve.
         let state_bytes = (merger.memory_bytes() - merger.operator.reserved_bytes()) / 2 * 3;

@@ -11,7 +11,8 @@ use streamgauge_logical_plan::logical::{
     Scalar,
 };
 
-/// The maximum number of paths from a value to a scan: its aggregates times the union branches.
+/// The maximum number of paths from a result value to the scans. There is one for each combination
+/// of an aggregate that the value uses and a UNION branch.
 const SELECTIONS_MAX: usize = 128;
 /// The aggregates for which the query lists the records with the largest arguments first.
 const OF_LARGEST: [&str; 7] = [

@@ -401,8 +401,8 @@ pub struct AlertId(u64);
 impl AlertId {
     pub fn new(topic: &str, change: &Change) -> AlertId {
         let hash = hash_labels(hash_text(HASH_START, topic), &change.all_labels());
-        // Earlier releases stored both NULL and the empty string under the plain hash. Give the
-        // empty string a different id, so that such an old entry can be recognised.
+        // Earlier releases gave an alert the id `hash`, whether a group column was NULL or empty.
+        // An empty string gets a different id, so that `LegacyIds` can recognise those alerts.
         match change.group.values().any(String::is_empty) {
             true => AlertId(hash_text(hash, "")),
             false => AlertId(hash),

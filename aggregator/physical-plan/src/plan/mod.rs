@@ -366,7 +366,7 @@ impl Plan {
     pub fn lookup_warning(&self) -> Option<String> {
         let topic = self.tree.as_ref()?.table_without_versions()?;
         Some(format!(
-            "FOR SYSTEM_TIME AS OF uses the record timestamps of topic '{topic}', not by a time \
+            "FOR SYSTEM_TIME AS OF uses the record timestamps of topic '{topic}', not a time \
              field, so it can find rows from the future; help: keep one row of each key with \
              ROW_NUMBER() OVER (PARTITION BY key ORDER BY time DESC) = 1"
         ))

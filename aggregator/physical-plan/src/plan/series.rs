@@ -51,9 +51,10 @@ pub struct Finality {
 }
 
 impl Finality {
-    /// Converts the job's watermark and reported time to those that apply to its rows. Windows
-    /// whose rows are still pending count as empty only after the source has been silent for a
-    /// whole window, and then one by one. Otherwise a short pause would look like a long outage.
+    /// Returns `(watermark_ms, reported_ms)` minus the allowed lateness: the times up to which the
+    /// job's output is complete. `reported_ms` also advances with the wall clock while the source
+    /// is idle. The watermark replaces it until it is `empty_after_ms` ahead, since a short pause
+    /// would otherwise make all windows with unwritten rows look empty.
     pub fn complete_to(self, watermark_ms: i64, reported_ms: i64) -> (i64, i64) {
         let is_silent = reported_ms.saturating_sub(watermark_ms) >= self.empty_after_ms;
         let reported_ms = if is_silent { reported_ms } else { watermark_ms };

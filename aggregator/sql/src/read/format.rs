@@ -15,7 +15,7 @@ const REGEX_FORM: &str = r"regex needs its pattern, as in { regex: 'took (?<ms>\
 const SKIPPED_MAX: usize = 4096;
 
 impl Reader<'_> {
-    /// Reads a format field of `source`, the mapping that names the topic.
+    /// Parses `field` (`format` or `key_format`) in the YAML mapping that declares a source topic.
     pub(super) fn source_format(&mut self, source: &Mapping<'_>, field: &str) -> Option<Format> {
         let node = self.find(source, field)?;
         self.format_in(node, source.path(field))

@@ -127,7 +127,7 @@ struct Share {
 
 /// Builds a [`PreAggregate`].
 pub struct PreAggregator {
-    /// Holds one source partition at a time, so that it classifies by that partition's watermark.
+    /// Aggregates one source partition at a time, whose watermark decides if a record is on time.
     combiner: Combiner,
     sources: BTreeMap<i32, Source>,
     watermark: i64,

@@ -203,8 +203,8 @@ pub struct DeadLetterRecord {
 /// A batch that the merger refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refusal {
-    /// The combiner that sent the batch. If it still runs, it must restart; a refused replay needs
-    /// no action.
+    /// The combiner that sent the batch. It must restart if it is still running, unless merge was
+    /// only replaying an old batch from the internal topic.
     pub combiner_id: i32,
     pub reason: RefusalReason,
 }

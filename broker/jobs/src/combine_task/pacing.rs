@@ -29,7 +29,7 @@ pub(super) struct Pacing {
     pub active_at_ms: i64,
     /// The event time that a downstream job is waiting for.
     pub wanted_ms: Option<i64>,
-    /// True while commits do not wake the task.
+    /// True while the task defers reading, so newly committed source records do not wake it.
     pub is_asleep: bool,
     /// True while no window is about to end.
     is_at_rest: bool,

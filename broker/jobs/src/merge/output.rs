@@ -490,8 +490,9 @@ fn count_after(at_least: u64, last_sequence: i32) -> Option<u64> {
     (more < 1 << 30).then_some(at_least + more)
 }
 
-/// Finds the first generation of `producer_id`, starting at `from`, with which `log` accepts the
-/// output after the first `count`. Also returns how many outputs `log` and `others` have.
+/// Finds a generation of `producer_id`, starting at `from`, with which `log` accepts the output
+/// after the first `count`. Skips one that any of `others` would refuse, unless some log has the
+/// latest output under it. Also returns how many outputs `log` and `others` have.
 async fn find_generation(
     log: &Arc<dyn JobLog>,
     others: &[Arc<dyn JobLog>],

@@ -1,5 +1,5 @@
-//! The batches that an internal partition holds besides combine's: the job's start position, and
-//! merge's checkpoints and runs.
+//! The batches in an internal partition that are not combine's output: the job's start position,
+//! merge's checkpoints, and the sorted files of its keyed state (*runs*).
 //!
 //! ```text
 //! combine's batch    records without keys, see the aggregator's partial/mod.rs

@@ -155,7 +155,7 @@ impl PartitionView {
 
     /// Counts a batch that this replica has appended as the leader.
     pub(super) fn note_appended(&self, records: u64, bytes: u64) {
-        // `add_alone` suffices, because the partition's shard is the only writer.
+        // No atomic read-modify-write is needed: only the partition's shard writes these counters.
         self.appended.records.add_alone(records);
         self.appended.bytes.add_alone(bytes);
     }

@@ -57,7 +57,8 @@ pub(super) struct Index {
     manifest: Manifest,
     recent: BTreeMap<RowId, i64>,
     unsaved_records: usize,
-    /// False while another index of the topic owns the manifest.
+    /// True if this is the topic's current index, the only one that may write the manifest. False
+    /// before `open`, and while this index is being built to replace the current one.
     is_published: bool,
 }
 

@@ -65,8 +65,8 @@ pub(super) async fn check(
         }
         let mut standings = BTreeMap::new();
         while let Some((peer, standing)) = asking.next().await {
-            // The cluster has the required level, so this broker may start. It refuses any older
-            // peers.
+            // The cluster has the required `metadata.version`, so this broker may start. Peers that
+            // are too old are rejected when they connect.
             if matches!(standing, Standing::Ready(_)) {
                 return Ok(());
             }

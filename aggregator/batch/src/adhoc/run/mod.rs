@@ -277,7 +277,8 @@ impl Run {
         let buffer_bytes = self.ahead.bytes()
             + self.spill.as_ref().map_or(0, Spill::bytes)
             + self.rows.external.as_ref().map_or(0, ExternalSort::bytes);
-        (self.memory).offset_ranges(&self.scan, &self.merger, &self.rows, buffer_bytes)
+        self.memory
+            .fit(&self.scan, &self.merger, &self.rows, buffer_bytes)
     }
 
     /// Handles the case that no batch is ready: concludes the query, or requests more records.

@@ -39,10 +39,11 @@ impl Entry {
 }
 
 impl KeyedGroups {
-    /// Sorts groups by key, then by name, and removes duplicates.
+    /// Sorts groups by their JSON result key, and removes duplicates. Ties are ordered by `name`,
+    /// which returns a group's encoded GROUP BY values.
     ///
-    /// A key includes its column names, so it can be much larger than the group's name. Keys beyond
-    /// `keys_bytes_max` are not stored, but generated again whenever they are needed.
+    /// The JSON keys include column names, so they can be much larger than those values. Keys
+    /// beyond `keys_bytes_max` are not stored, but generated again whenever they are needed.
     pub fn new<N: Ord>(
         ids: impl Iterator<Item = GroupId>,
         count_max: usize,

@@ -251,7 +251,8 @@ impl Generations {
         let request = encode_json(GENERATION, &request);
         let answer = cluster.peers()?.request(peer, request, ANSWER_TIME_MAX);
         let answer = answer.await.ok()?;
-        // Treat an unparsable response as from a peer that has recorded no generation.
+        // Treat an unparsable response as from a peer that could not read the request, and so has
+        // recorded no generation.
         let answer = serde_json::from_slice::<Answer>(&answer).ok();
         // Ignore a peer that runs on a replaced directory, so that it cannot make this broker exit.
         let known = controller.read(|image| image.directory_of(peer));

@@ -226,7 +226,8 @@ impl Running {
             }
             let now_ms = (self.task.clock)();
             let due_in = self.checkpoints.due_at_ms() - now_ms;
-            // Poll less often mid-batch: no checkpoint can begin, and the batch may be blocked.
+            // Poll less often mid-batch: no checkpoint can begin, and the batch may be waiting for
+            // a limit or a later stage.
             let least_ms = if self.merger.is_done() { 1 } else { 100 };
             let due = Duration::from_millis(due_in.max(least_ms).unsigned_abs());
             let follows_others = self.pause.is_some()

@@ -160,8 +160,8 @@ pub(in crate::expression) fn address(text: &str) -> Option<IpAddr> {
     address.map(|it: IpAddr| it.to_canonical())
 }
 
-/// Parses a subnet into its address and its prefix length in the IPv6-mapped form. An address
-/// without a prefix length is a single-host subnet.
+/// Parses a subnet into its address and prefix length. The length counts IPv6 bits, so an IPv4 `/8`
+/// gives 96 + 8. An address without a prefix length is a single-host subnet.
 pub(in crate::expression) fn read_subnet(text: &str) -> Option<(IpAddr, u32)> {
     let text = text.trim();
     let Some((network, bits)) = text.split_once('/') else {

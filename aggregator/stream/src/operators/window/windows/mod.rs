@@ -55,7 +55,7 @@ pub(crate) struct Windows<G: GroupWindows, A: Archive = ()> {
     changing: Option<(G::Assigner, KeyedGroups, usize)>,
     /// The groups of `reporting` that are to be removed once the window is done.
     ended: Vec<GroupId>,
-    /// Open windows up to this one have been reported in the current report.
+    /// The last open window that the current [`Operator::report`] pass has begun to emit.
     open_reported: Option<Window>,
     /// False until the first window is reported. Until then, groups hold only their panes.
     has_reported: bool,
