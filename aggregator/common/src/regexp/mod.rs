@@ -1,10 +1,8 @@
 //! Users' regular expressions: one memory budget for all patterns of a declaration or a request,
 //! and the syntax of Go, which Prometheus and Alertmanager use.
 
+mod cache;
 mod search;
-
-use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 
 use regex_automata::meta::BuildError;
 
@@ -45,7 +43,7 @@ impl RegexBudget {
     /// Compiles a pattern and charges it to the budget. The error is a reason for the user.
     pub fn compile(&mut self, pattern: &str) -> Result<Regex, String> {
         self.check(PATTERN_BYTES_MIN)?;
-        let Compiled { regex, bytes } = Compiled::cached(pattern);
+        let Compiled { regex, bytes } = cache::compiled(pattern);
         // Charge a pattern even if it is too large: it took as long to compile as one that just
         // fits.
         self.check(bytes)?;
@@ -67,7 +65,6 @@ impl RegexBudget {
     }
 }
 
-#[derive(Clone)]
 struct Compiled {
     regex: Result<Regex, String>,
     /// The bytes that the pattern is charged to a budget.
@@ -75,26 +72,6 @@ struct Compiled {
 }
 
 impl Compiled {
-    /// Compiles a pattern through a global cache. Validation and planning compile a declaration
-    /// many times, so the cache can hold all its patterns. Clones of a regex share its automaton.
-    fn cached(pattern: &str) -> Compiled {
-        const CACHE_BYTES_MAX: usize = DECLARATION_BYTES_MAX + 2 * PATTERN_BYTES_MAX;
-        static CACHE: Mutex<VecDeque<(String, Compiled)>> = Mutex::new(VecDeque::new());
-        let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, compiled)) = cache().iter().find(|(known, _)| known == pattern) {
-            return compiled.clone();
-        }
-        let compiled = Compiled::new(pattern);
-        let mut cache = cache();
-        cache.push_front((pattern.to_owned(), compiled.clone()));
-        let mut bytes = 0;
-        cache.retain(|(pattern, compiled)| {
-            bytes += pattern.len() + compiled.bytes.min(PATTERN_BYTES_MAX);
-            bytes <= CACHE_BYTES_MAX
-        });
-        compiled
-    }
-
     fn new(pattern: &str) -> Compiled {
         // Find the charge by doubling the size limit until the pattern compiles. The limit applies
         // during compilation, which takes more memory than its result.

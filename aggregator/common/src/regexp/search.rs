@@ -1,13 +1,13 @@
 //! A compiled pattern, and the caches of its searches.
 //!
 //! The library would keep a cache for each pattern, clone and thread, of up to a few megabytes.
-//! Here each thread has one set of caches for all patterns, within one bound.
+//! Here each thread has one set of caches for all patterns, within one bound. Dropping a pattern
+//! frees its caches in all threads, which may be idle by then.
 
-use std::cell::RefCell;
 use std::fmt;
 use std::hash::BuildHasher;
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
@@ -29,9 +29,14 @@ const CACHES_BYTES_MAX: Knob<usize> = Knob {
 #[derive(Clone)]
 pub struct Regex(Arc<Automata>);
 
+/// A reference to a pattern that does not keep its automata alive.
+pub(super) struct WeakRegex(Weak<Automata>);
+
 struct Automata {
     pattern: Box<str>,
     regex: meta::Regex,
+    /// The caches of the threads that have searched with this pattern.
+    threads: Mutex<Vec<Weak<Mutex<Caches>>>>,
 }
 
 /// The capture groups of a match.
@@ -49,12 +54,24 @@ impl Regex {
             .onepass_size_limit(Some(bytes_max))
             .hybrid_cache_capacity(2 * bytes_max);
         let regex = meta::Builder::new().configure(limits).build(pattern)?;
-        let pattern = pattern.into();
-        Ok(Regex(Arc::new(Automata { pattern, regex })))
+        Ok(Regex(Arc::new(Automata {
+            pattern: pattern.into(),
+            regex,
+            threads: Mutex::default(),
+        })))
     }
 
     pub fn as_str(&self) -> &str {
         &self.0.pattern
+    }
+
+    pub(super) fn downgrade(&self) -> WeakRegex {
+        WeakRegex(Arc::downgrade(&self.0))
+    }
+
+    /// The memory of the automata, without the caches of searches.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.0.regex.memory_usage()
     }
 
     /// The number of capture groups, including group 0 for the whole match.
@@ -119,9 +136,9 @@ impl Regex {
 
     #[inline]
     fn search<T>(&self, search: impl FnOnce(&meta::Regex, &mut Cache) -> T) -> T {
-        CACHES.with_borrow_mut(|caches| {
-            let key = Arc::as_ptr(&self.0).addr();
-            let at = (caches.all.get_index_of(&key)).unwrap_or_else(|| caches.add(key, &self.0));
+        CACHES.with(|thread| {
+            let (caches, key) = (&mut *locked(thread), self.0.key());
+            let at = (caches.all.get_index_of(&key)).unwrap_or_else(|| caches.add(&self.0, thread));
             let entry = &mut caches.all[at];
             let found = search(&self.0.regex, &mut entry.cache);
             let bytes = size_of::<Entry>() + entry.cache.memory_usage();
@@ -131,6 +148,28 @@ impl Regex {
             }
             found
         })
+    }
+}
+
+impl Automata {
+    /// The key of the pattern's caches. It is unique, since they do not outlive the pattern.
+    fn key(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+}
+
+impl Drop for Automata {
+    fn drop(&mut self) {
+        for thread in locked(&self.threads).iter().filter_map(Weak::upgrade) {
+            let mut caches = locked(&thread);
+            caches.bytes -= caches.all.swap_remove(&self.key()).map_or(0, |it| it.bytes);
+        }
+    }
+}
+
+impl WeakRegex {
+    pub fn upgrade(&self) -> Option<Regex> {
+        self.0.upgrade().map(Regex)
     }
 }
 
@@ -164,35 +203,36 @@ impl fmt::Debug for Regex {
 }
 
 thread_local! {
-    static CACHES: RefCell<Caches> = RefCell::default();
+    static CACHES: Arc<Mutex<Caches>> = Arc::default();
+}
+
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Default)]
 struct Caches {
-    /// The cache of each pattern, keyed by the address of its automata.
+    /// The cache of each pattern, by [`Automata::key`].
     all: IndexMap<usize, Entry, RandomState>,
     bytes: usize,
 }
 
 struct Entry {
-    /// Keeps the allocation alive, so that no other pattern can reuse the address that is the key.
-    owner: Weak<Automata>,
     cache: Cache,
     bytes: usize,
 }
 
 impl Caches {
-    /// Adds a pattern's cache and returns its index. Also removes the caches of dropped patterns.
+    /// Adds a pattern's cache and returns its index. `thread` is the lock around `self`.
     #[cold]
-    fn add(&mut self, key: usize, automata: &Arc<Automata>) -> usize {
-        self.all.retain(|_, it| it.owner.strong_count() > 0);
-        self.bytes = self.all.values().map(|it| it.bytes).sum();
-        let entry = Entry {
-            owner: Arc::downgrade(automata),
-            cache: automata.regex.create_cache(),
-            bytes: 0,
-        };
-        self.all.insert_full(key, entry).0
+    fn add(&mut self, automata: &Automata, thread: &Arc<Mutex<Caches>>) -> usize {
+        let (mut threads, thread) = (locked(&automata.threads), Arc::downgrade(thread));
+        threads.retain(|it| it.strong_count() > 0 && !it.ptr_eq(&thread));
+        threads.push(thread);
+        drop(threads);
+        let cache = automata.regex.create_cache();
+        let entry = Entry { cache, bytes: 0 };
+        self.all.insert_full(automata.key(), entry).0
     }
 
     /// Evicts random caches other than `kept` until the rest fit. With LRU, patterns that are used
@@ -225,13 +265,23 @@ mod tests {
         for regex in &patterns {
             assert_eq!(regex.captures_at(&text, 0).unwrap().get(2), Some("b"));
         }
-        let each = CACHES.with_borrow(|it| Vec::from_iter(it.all.values().map(|it| it.bytes)));
+        let each = CACHES.with(|it| Vec::from_iter(locked(it).all.values().map(|it| it.bytes)));
         let (sum, largest) = (each.iter().sum::<usize>(), each.iter().max().unwrap());
         assert!(
             patterns.len() * largest > 2 * CACHES_BYTES_MAX.get(),
             "{each:?}"
         );
         assert!(sum - largest <= CACHES_BYTES_MAX.get(), "{each:?}");
+    }
+
+    #[test]
+    fn dropping_a_pattern_frees_its_cache_in_another_thread() {
+        let regex = Regex::build("a+b", 1 << 20).unwrap();
+        let held = || CACHES.with(|it| locked(it).bytes);
+        let before = held();
+        assert!(regex.is_match("aab") && held() > before);
+        std::thread::spawn(move || drop(regex)).join().unwrap();
+        assert_eq!(held(), before);
     }
 
     proptest! {
