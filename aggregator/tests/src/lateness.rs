@@ -11,6 +11,7 @@ use streamgauge_logical_plan::declaration::StoredJob;
 use streamgauge_physical_plan::plan::Plan;
 
 use crate::cases::adhoc::{Topics, answer};
+use crate::trees::{Sent, final_rows, values};
 
 const MINUTES: &str = "window: { tumbling: 1m }\naggregate: { n: count(*) }";
 const SESSIONS: &str = "window: { session: 1m }\naggregate: { n: count(*) }";
@@ -141,6 +142,50 @@ fn a_map_with_its_own_key_takes_back_the_results_that_are_revised() {
     )
     .unwrap();
     assert!(plan.reads_as_changelog("rev") && plan.has_row_ids());
+}
+
+#[test]
+fn an_aggregation_over_a_window_join_counts_a_revised_result_once() {
+    let result = |k: &str, n: Option<i64>| {
+        let key = format!(
+            r#""window_start":"1970-01-01T00:00:00.000Z","window_end":"1970-01-01T00:01:00.000Z","k":"{k}""#
+        );
+        Sent {
+            topic: "rev".to_owned(),
+            time_ms: 59_999,
+            key: Some(format!("{{{key}}}").into_bytes()),
+            value: n.map(|n| format!(r#"{{{key},"n":{n}}}"#).into_bytes()),
+        }
+    };
+    let partner = |k: &str| Sent {
+        topic: "u".to_owned(),
+        time_ms: 1_000,
+        key: None,
+        value: Some(format!(r#"{{"k":"{k}"}}"#).into_bytes()),
+    };
+    let records = [
+        partner("a"),
+        result("a", Some(1)),
+        result("b", Some(10)),
+        result("a", Some(2)),
+        partner("b"),
+        partner("a"),
+        result("b", None),
+    ];
+    for kind in ["inner", "left"] {
+        let text = format!(
+            "topic: t\nfrom: {{ topic: rev }}\ntime: record\nwindow: {{ tumbling: 2m }}\n\
+             join: [{{ topic: u, type: {kind}, on: rev.k = u.k, within: same window }}]\n\
+             aggregate: {{ pairs: count(*), total: sum(rev.n) }}"
+        );
+        let stored = with_defaults(rebind(&text.into(), &find).unwrap(), &find);
+        assert_eq!(check_lateness(&stored, &find), Ok(()), "{kind}");
+        let rows = values(&final_rows(&compile("t", stored).unwrap(), &records));
+        assert!(
+            matches!(&rows[..], [only] if only.starts_with(r#"{"pairs":2,"total":4,"#)),
+            "{kind}: {rows:?}"
+        );
+    }
 }
 
 #[test]

@@ -250,7 +250,8 @@ fn with_floor(
     let is_needed = !revises_rows
         || plan.final_operator().is_some()
         || new.has_revised_operator()
-        || new.has_row_ids() && needs_ids;
+        || new.has_row_ids() && needs_ids
+        || check_revisions(stored, find).is_err() && check_revisions(&bound, find).is_ok();
     Ok((new.has_floor() && new.needs_floor() && is_needed).then_some(bound))
 }
 
