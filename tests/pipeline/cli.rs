@@ -50,6 +50,19 @@ fn validate_takes_a_good_file_and_names_every_error_of_a_bad_one() {
 }
 
 #[test]
+fn validate_refuses_a_job_that_would_drop_late_records_unasked() {
+    let job = "topic: t\nfrom: { topic: s }\nwindow: { tumbling: 1m }\nselect: { k: s.k }\n\
+               join: [{ topic: u, type: left, on: s.k = u.k, within: same window },\n  \
+               { table: w, on: s.k = w.key }]\n";
+    let refused = cli(&["validate", "-f", "-"], job);
+    let said = &refused.stderr;
+    assert!(!refused.status.success(), "{}", refused.stdout);
+    assert!(said.contains("set allowed_lateness: 0s"), "{said}");
+    let stated = format!("{job}allowed_lateness: 0s\n");
+    cli(&["validate", "-f", "-"], &stated).expect_success("validate with a lateness");
+}
+
+#[test]
 fn apply_creates_once_says_so_and_refuses_bad_files() {
     if only_streamgauge("apply") {
         return;

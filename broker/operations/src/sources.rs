@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use streamgauge_catalog::binding::{
-    bind, bound, declared_with_defaults, rebind, unmatched_pattern, with_defaults,
+    bind, bound, check_lateness, declared_with_defaults, rebind, unmatched_pattern, with_defaults,
 };
 use streamgauge_catalog::catalogue;
 use streamgauge_catalog::check::{
@@ -181,6 +181,14 @@ impl Sources {
         Ok(declared_with_defaults(self.bound(job)?, &|it| {
             self.find(it)
         }))
+    }
+
+    /// Fails if a broker would refuse the declaration as a new job, because it would drop late
+    /// records or count revisions as new records.
+    pub fn check_lateness(&self, job: &Declaration) -> Result<(), OperationError> {
+        let stored = self.as_new(job)?.stored();
+        check_lateness(&stored, &|it| self.find(it))
+            .map_err(|reason| OperationError::Refused(format!("{}: {reason}", job.topic)))
     }
 
     pub fn find(&self, topic: &str) -> SourceTopic {

@@ -33,7 +33,13 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
     } = Wanted::of(resources)?;
     let sources = Sources::declared_in(&documents.declarations);
     let mut text = String::from_iter(topics.iter().map(|it| format!("{}: valid\n", it.topic)));
+    let mut is_refused = false;
     for declaration in &documents.declarations {
+        if let Err(error) = sources.check_lateness(declaration) {
+            report::error(error.to_string());
+            is_refused = true;
+            continue;
+        }
         let (topic, source) = (&declaration.topic, &declaration.from.topic);
         let mut others = documents.declarations.iter();
         // Alert rules can be checked fully only if the job that writes their source is declared
@@ -49,7 +55,6 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
             text.push_str(&rendered(&message_of(&warning)));
         }
     }
-    let mut is_refused = false;
     for dashboard in &documents.dashboards {
         let name = format!("dashboard {}", dashboard.name);
         let job = |topic: &str| documents.declarations.iter().find(|job| job.topic == topic);
