@@ -1,13 +1,14 @@
 //! The way to an HTTP receiver: redirects, proxies and certificates.
 
 use std::process::Command;
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use streamgauge_tests::broker::{free_port, only_streamgauge};
+use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, Peer, free_port, only_streamgauge};
 use streamgauge_tests::process::run;
 use streamgauge_tests::web_server::{WebServer, response};
 
-use super::shop::Shop;
+use super::shop::{Shop, run_on};
 
 #[test]
 fn redirects_keep_the_body_and_leave_the_credentials_behind() {
@@ -47,6 +48,34 @@ fn redirects_keep_the_body_and_leave_the_credentials_behind() {
         let said = test(name).stderr;
         assert!(said.contains(reason), "{said}");
     }
+}
+
+/// One after the other, three slow integrations would outlast a request that is forwarded.
+#[test]
+fn the_integrations_of_a_receiver_are_tested_concurrently() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let all_requested = Arc::new(Barrier::new(3));
+    let hooks = [(); 3].map(|()| {
+        let all_requested = Arc::clone(&all_requested);
+        let server = WebServer::start(move |_| {
+            all_requested.wait();
+            response("200 OK", "")
+        });
+        format!("{{ url: 'http://{}' }}", server.address)
+    });
+    let config = format!(
+        "route: {{ receiver: ops }}\nreceivers: [{{ name: ops, webhook_configs: [{}] }}]\n",
+        hooks.join(", ")
+    );
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, config).expect("the file can be written");
+    let setting = format!("alert.receivers.file={}", file.path().display());
+    let settings = [&setting, NO_DISK_ALERT];
+    let broker = Broker::start_peer(Peer::Streamgauge, "alerts-concurrent-test", &settings);
+    let test = run_on(&broker.bootstrap(), &["alert", "test-receiver", "ops"], "");
+    test.expect_success("alert test-receiver");
 }
 
 #[test]

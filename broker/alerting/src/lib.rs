@@ -81,6 +81,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::future::join_all;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_coordinators::coordinator::clock::Clock;
 use streamgauge_coordinators::coordinator::coordinators::Coordinators;
@@ -332,11 +333,14 @@ impl Notifier {
         look(&history.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Sends a test message to each integration of a receiver.
+    /// Sends a test message to all integrations of a receiver, concurrently.
     pub async fn test(&self, receiver: &str, now_ms: i64) -> Result<(), TestError> {
         let (receivers, mut reasons) = (self.receivers(), Vec::new());
-        for id in receivers.routing.integrations_of(&receiver.to_owned()) {
-            match self.test_integration(id, now_ms).await {
+        let name = receiver.to_owned();
+        let ids = receivers.routing.integrations_of(&name);
+        let results = join_all(ids.iter().map(|id| self.test_integration(id, now_ms))).await;
+        for (id, result) in ids.iter().zip(results) {
+            match result {
                 Err(TestError::Failed(reason)) if id == receiver => reasons.push(reason),
                 Err(TestError::Failed(reason)) => reasons.push(format!("{id}: {reason}")),
                 other => other?,
