@@ -96,6 +96,7 @@ pub(super) fn error(subject: &str, reason: impl Into<String>) -> EvaluationError
 /// Replaces an evaluation error by `null` and counts it, if the row is an aggregation result (see
 /// [`Row::errors_are_null`]) or a record with `from.bad_values: null`. This applies per node, so
 /// that an error in one operand does not decide a whole condition.
+#[inline]
 fn or_null<T>(
     result: Result<T, EvaluationError>,
     null: T,
@@ -113,12 +114,12 @@ fn evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evaluatio
     // Release the bytes of the operands, which have been dropped. The result is counted below,
     // since the caller holds it while evaluating its other operands.
     row.held_bytes.set(held);
-    // Rebuild an integer result. Moving the whole value would stall the CPU on the narrower stores
-    // that have just written it.
-    if let Ok(Value::Int(number)) = value {
-        return Ok(Value::Int(number));
-    }
     let computed_bytes = match &value {
+        // Rebuild a small result. Moving the whole value would stall the CPU on the narrower stores
+        // that have just written it.
+        Ok(Value::Int(number)) => return Ok(Value::Int(*number)),
+        Ok(Value::Timestamp(time)) => return Ok(Value::Timestamp(*time)),
+        Ok(Value::String(Cow::Borrowed(text))) => return Ok(Value::String(Cow::Borrowed(text))),
         Ok(
             Value::String(Cow::Owned(text))
             | Value::List(Cow::Owned(text))
