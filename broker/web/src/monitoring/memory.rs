@@ -27,6 +27,10 @@ const VALUE_BYTES: usize = 80;
 const PARAMETER_BYTES: usize = 128;
 /// The most memory that a counted repetition in a regex, such as `a{9999}`, can compile to.
 const REPETITION_BYTES: usize = 1 << 20;
+/// A request with more counted repetitions than this waits until the process has memory to spare.
+const UNCHECKED_REPETITIONS_MAX: usize = 8;
+/// What the largest set of regexes takes to compile, beyond the headroom that the budget keeps.
+const REGEX_SPARE_BYTES: usize = 16 << 20;
 const REQUEST_BYTES_MAX: usize = 128 << 20;
 
 static TEXTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 16));
@@ -120,12 +124,11 @@ pub(crate) async fn admit(request: &ApiRequest) -> Result<Admitted, Problem> {
         return ALERTS.admit(tree + ALERT_COPIES * body.len()).await;
     }
     let values = request.parameters.iter().map(|(_, value)| value.as_bytes());
-    let parsed = values.chain([body]).map(|text| {
-        let repetitions = text
-            .windows(2)
-            .filter(|it| matches!(it, [b'{', b'0'..=b'9']));
-        text.len() * PARSED_PER_BYTE + repetitions.count() * REPETITION_BYTES
-    });
+    let texts = values.chain([body]);
+    let pairs = texts.clone().flat_map(|text| text.windows(2));
+    let repetitions = pairs.filter(|it| matches!(it, [b'{', b'0'..=b'9'])).count();
+    let text_bytes: usize = texts.map(<[u8]>::len).sum();
+    let parsed = text_bytes * PARSED_PER_BYTE + repetitions * REPETITION_BYTES;
     let path = Vec::from_iter(request.path.iter().map(String::as_str));
     let of_route = match path.as_slice() {
         // A page of results takes up to 8 MiB, and is copied into the response.
@@ -140,13 +143,29 @@ pub(crate) async fn admit(request: &ApiRequest) -> Result<Admitted, Problem> {
         | ["api", "alerts", "history"] => 4 << 20,
         _ => 0,
     };
-    let parsed: usize = parsed.sum();
     let pool = if parsed > REPETITION_BYTES {
         &DOCUMENTS
     } else {
         &READS
     };
-    pool.admit(parsed + of_route).await
+    let admitted = pool.admit(parsed + of_route).await?;
+    if repetitions > UNCHECKED_REPETITIONS_MAX {
+        wait_for_spare(REGEX_SPARE_BYTES).await?;
+    }
+    Ok(admitted)
+}
+
+/// Waits until the process really has `bytes` to spare. The budget grants a lone reservation even
+/// close to the process's limit, and compiling a regex cannot fail for lack of memory: it aborts.
+/// Idle threads return their freed memory within `WAIT_MAX`.
+async fn wait_for_spare(bytes: usize) -> Result<(), Problem> {
+    let waiting = async {
+        while BUDGET.effective_limit() < bytes {
+            sleep(RETRY_BACKOFF).await;
+        }
+    };
+    let exhausted = |_| Problem::unavailable(Shortage::Exhausted { bytes }.to_string());
+    timeout(WAIT_MAX, waiting).await.map_err(exhausted)
 }
 
 impl Admitted {
