@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_process::blocking;
 use streamgauge_stream::state::sst::{RunError, RunId, RunSource};
 use tokio::time::Instant;
 
@@ -235,10 +236,13 @@ pub fn cut_by_another_broker() -> JobError {
 impl RunSource for RunReader {
     fn read(&self, run: RunId, chunk: u32, range: Range<usize>) -> Result<Bytes, String> {
         let mut bytes = vec![0; range.len()];
-        let began = Instant::now();
-        self.read_chunk(run, chunk, range.start, &mut bytes)?;
+        let elapsed = blocking::in_place(|| {
+            let began = Instant::now();
+            let read = self.read_chunk(run, chunk, range.start, &mut bytes);
+            read.map(|()| began.elapsed())
+        })?;
         if bytes.len() <= SMALL_READ_BYTES {
-            let hints_left = match began.elapsed() > CACHED_READ_MAX {
+            let hints_left = match elapsed > CACHED_READ_MAX {
                 true => HINTED_READS,
                 false => self.hints_left.load(Ordering::Relaxed).saturating_sub(1),
             };

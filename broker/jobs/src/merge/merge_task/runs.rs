@@ -33,6 +33,8 @@ const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
 /// Run chunks are skipped only from this state size. Below it, reading takes fewer system calls.
 const SKIPPED_FROM_BYTES: usize = if cfg!(test) { 1 } else { 1 << 20 };
+/// Runs of less than this size are seldom read, since the cache holds their cells.
+const SELDOM_READ_BYTES_MAX: usize = 256 << 10;
 
 /// How often a task without a local replica checks whether there is one.
 const REPLICA_INTERVAL: Duration = Duration::from_secs(1);
@@ -145,9 +147,11 @@ impl Running {
         Ok(has_flushed)
     }
 
-    /// Runs `work` on the merger, in a blocking section if it may read runs from disk.
+    /// Runs `work` on the merger, in one blocking section if it is likely to read runs from disk.
+    /// Otherwise each read enters its own. A section hands the worker's tasks to another thread,
+    /// so one for each batch would give each small job a thread, with a heap of its own.
     pub(super) fn may_read_runs<T>(&mut self, work: impl FnOnce(&mut Merger) -> T) -> T {
-        match self.runs.live.is_empty() {
+        match self.disk.bytes < SELDOM_READ_BYTES_MAX {
             true => work(&mut self.merger),
             false => blocking::in_place(|| work(&mut self.merger)),
         }
