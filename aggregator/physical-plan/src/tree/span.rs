@@ -16,7 +16,14 @@ impl Tree {
             Kind::Join(join) => join.bound == JoinBound::None,
             Kind::Over(over) => over.firing.is_none_or(|it| it == Firing::Continuous),
             Kind::FirstSeen(_) | Kind::TemporalFilter { .. } => true,
-            _ => false,
+            Kind::Calc(_)
+            | Kind::Unnest(_)
+            | Kind::Windows(_)
+            | Kind::Sort(_)
+            | Kind::Interleave
+            | Kind::Fill(_)
+            | Kind::Match(_)
+            | Kind::Sink { .. } => false,
         })
     }
 

@@ -49,7 +49,14 @@ pub(super) fn key_parts(node: &Node, side: usize) -> Vec<Part<'_>> {
         Kind::Match(found) => {
             return Vec::from_iter(found.pattern.by.iter().map(|it| Part::Expression(&it.1)));
         }
-        _ => return Vec::new(),
+        Kind::Unnest(_)
+        | Kind::Windows(_)
+        | Kind::Latest { .. }
+        | Kind::Sort(_)
+        | Kind::TemporalFilter { .. }
+        | Kind::Interleave
+        | Kind::Fill(_)
+        | Kind::Sink { .. } => return Vec::new(),
     };
     outputs.iter().map(Part::Output).collect()
 }

@@ -220,7 +220,18 @@ impl Tree {
             }
             Kind::Aggregate(it) if order == Order::Any && goes_by_arrival(it) => Order::Exact,
             Kind::Aggregate(it) if order == Order::Any && goes_by_position(it) => by_position,
-            _ => order,
+            Kind::Calc(_)
+            | Kind::Unnest(_)
+            | Kind::Windows(_)
+            | Kind::Latest { .. }
+            | Kind::Aggregate(_)
+            | Kind::Rank(_)
+            | Kind::TemporalFilter { .. }
+            | Kind::Interleave
+            | Kind::Fill(_)
+            | Kind::Join(_)
+            | Kind::Match(_)
+            | Kind::Sink { .. } => order,
         }
     }
 
