@@ -26,7 +26,7 @@ class Section:
     text: str
     rows: dict[str, str]
     peers: dict[str, str]
-    # Streamgauge's own figures, which get a ratio but are never a loss.
+    # Figures that are no peer's, which get a ratio but are never a loss.
     references: dict[str, str] = field(default_factory=dict)
     unit: str = ""
 

@@ -59,7 +59,7 @@ def parse_options() -> argparse.Namespace:
     add("sections", nargs="*", help=f"some of {', '.join(SECTIONS)}; default: all")
     add("--rounds", type=int, default=ROUNDS_MIN, help="default and minimum: %(default)s")
     add("--build", help="how STREAMGAUGE_BIN was built, such as 'the `dist` profile'")
-    add("--harnesses", type=Path, help="a folder of built harnesses, such as target/debug/deps")
+    add("--harnesses", type=Path, help="a folder of built harnesses, such as target/debug/build")
     add("--smoke", action="store_true", help="print two rounds of small loads; write nothing")
     add("--render", action="store_true", help="write the pages from results.json; measure nothing")
     options = parser.parse_args()
@@ -127,7 +127,8 @@ def harness(bench: str, folder: Path | None) -> list[str]:
     if folder is None:
         return ["cargo", "bench", "--profile", "dev", "--workspace", "--bench", bench]
     # A test can have the name of a benchmark. Cargo's dependency files tell them apart.
-    files = [it for it in folder.glob(f"{bench}-*.d") if f"benches/{bench}/" in it.read_text()]
+    found = folder.rglob(f"{bench}-*.d")
+    files = [it for it in found if f"benches/{bench}/" in it.read_text()]
     programs = [it.with_suffix("") for it in files if it.with_suffix("").exists()]
     if not programs:
         raise ValueError(f"{folder} has no harness {bench}")
