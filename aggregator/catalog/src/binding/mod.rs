@@ -247,11 +247,13 @@ fn with_floor(
     };
     // A projection over revised windows keeps their keys, so it needs no row ids.
     let needs_ids = stored.bindings.results.is_empty() || reads_row_ids(job, find);
+    // The flat plan of an aggregation over an inner window join cannot take revised results.
+    let aggregates_join = job.join_window().is_some() && !plan.writes_records();
     let is_needed = !revises_rows
         || plan.final_operator().is_some()
         || new.has_revised_operator()
         || new.has_row_ids() && needs_ids
-        || check_revisions(stored, find).is_err() && check_revisions(&bound, find).is_ok();
+        || aggregates_join && check_revisions(stored, find).is_err();
     Ok((new.has_floor() && new.needs_floor() && is_needed).then_some(bound))
 }
 
