@@ -50,7 +50,7 @@ fn redirects_keep_the_body_and_leave_the_credentials_behind() {
     }
 }
 
-/// One after the other, three slow integrations would outlast a request that is forwarded.
+/// A forwarded test would time out if three slow integrations were tested sequentially.
 #[test]
 fn the_integrations_of_a_receiver_are_tested_concurrently() {
     if only_streamgauge("alerts") {

@@ -29,7 +29,7 @@ const PARAMETER_BYTES: usize = 128;
 const REPETITION_BYTES: usize = 1 << 20;
 /// A request with more counted repetitions than this waits until the process has memory to spare.
 const UNCHECKED_REPETITIONS_MAX: usize = 8;
-/// What the largest set of regexes takes to compile, beyond the headroom that the budget keeps.
+/// The free memory that compiling large regexes requires, on top of the usual headroom.
 const REGEX_SPARE_BYTES: usize = 16 << 20;
 const REQUEST_BYTES_MAX: usize = 128 << 20;
 
